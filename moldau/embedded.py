@@ -23,6 +23,7 @@ from collections.abc import Mapping
 from types import TracebackType
 from typing import Self
 
+from moldau.core.base import defaults
 from moldau.core.base.clock import Clock, SystemClock
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.file_descriptors import raise_low_open_files_limit
@@ -176,7 +177,7 @@ class Broker:
         await self.stop()
 
     def _settings(self) -> dict[str, str]:
-        """Validate the caller's config and merge it with the defaults, ignoring environment variables.
+        """Validate the caller's config and merge it with the defaults. MOLDAU_DEFAULTS is the only variable read.
 
         Raise ConfigError for an invalid setting. The temporary directory of an ephemeral broker is added later.
         """
@@ -187,7 +188,8 @@ class Broker:
             explicit["log.dirs"] = RawSetting(self._data_dir, "data_dir")
         explicit.setdefault("listeners", RawSetting(f"PLAINTEXT://127.0.0.1:{self._port}", "port"))
         mode = EPHEMERAL_DEFAULTS if self.ephemeral else DEFAULTS
-        loaded = load(options(), flags=explicit, environment={}, files=(), mode=mode)
+        environment = {defaults.VARIABLE: os.environ.get(defaults.VARIABLE, "")}
+        loaded = load(options(), flags=explicit, environment=environment, files=(), mode=mode)
         for warning in loaded.warnings:
             log.warning("%s", warning)
         return loaded.values

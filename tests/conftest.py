@@ -19,6 +19,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
+from moldau.core.base import defaults
 from moldau.core.base.file_descriptors import raise_open_files_limit
 from moldau.core.base.memory import GC_THRESHOLDS
 from tests.support import requirements, scale
@@ -82,8 +83,15 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
 
 
+@pytest.hookimpl(tryfirst=True)  # before the fixtures of any scope
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Give each test the same random numbers in every run. In `make prove`, pytest-randomly seeds them instead."""
+    """Choose the test's defaults, and give it the same random numbers in every run.
+
+    In `make prove`, pytest-randomly seeds the numbers instead.
+    """
+    os.environ[defaults.VARIABLE] = defaults.NEWEST
+    if item.get_closest_marker("old_defaults"):
+        del os.environ[defaults.VARIABLE]
     if not item.config.pluginmanager.hasplugin("randomly"):
         random.seed(item.nodeid)
 

@@ -25,6 +25,7 @@ COMMANDS = {
     "up": ("moldau.cli.platform.up", "up", "Run a whole platform from one file."),
     "status": ("moldau.cli.platform.status", "status", "Show the parts of the running platform."),
     "init": ("moldau.cli.platform.init", "init", "Write a small working project for `up`."),
+    "defaults": ("moldau.cli.platform.defaults", "defaults", "Show what the newest defaults would change."),
     "serve": ("moldau.cli.broker.serve", "serve", "Run a broker."),
     "quickstart": (
         "moldau.cli.quickstart.quickstart",
@@ -91,6 +92,7 @@ COMMAND_GROUPS = {
         "restore",
         "remote",
         "config",
+        "defaults",
         "storage",
     ),
     "Find problems": ("doctor", "check", "txn", "log", "debug", "bench"),

@@ -14,6 +14,7 @@ from uuid import UUID
 from moldau.client.config import Connection, from_java
 from moldau.client.default_address import warn_of_default_address
 from moldau.core.base.batching import batched
+from moldau.core.base.defaults import chosen_set
 from moldau.core.protocol.event_records import DELETED_VERSION
 from moldau.eventstore.decider import Decider
 from moldau.eventstore.errors import EventsLost, StoreError, StreamDeleted
@@ -83,9 +84,12 @@ class Store:
         concurrent_commits: The number of transactions across partitions that may commit at the same time.
         cache_bytes: The memory for cached events of mutable states. Snapshots get the same amount again.
         log: A `MemoryLog` to use instead of a broker, in tests.
+        defaults: The set of defaults, such as "0.7". By default, it is that of the platform file or of
+            `MOLDAU_DEFAULTS`.
 
     Raises:
         ValueError: A number is out of range, `events` is empty, or its stored names are not valid and unique.
+        ConfigError: The set of defaults is unknown.
         TypeError: A class in `events` cannot be stored as an event.
 
     Example:
@@ -117,7 +121,9 @@ class Store:
         concurrent_commits: int = 16,
         cache_bytes: int = 64 << 20,
         log: EventLog | None = None,
+        defaults: str | None = None,
     ) -> None:
+        chosen_set(defaults)  # no set has a row for stores yet, so the choice is only checked
         codec = EventCodec(events, upcast or {})
         if partitions < 1:
             raise ValueError("partitions must be at least 1")

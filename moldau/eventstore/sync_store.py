@@ -92,9 +92,12 @@ class SyncStore:
         concurrent_commits: The number of transactions across partitions that may commit at the same time.
         cache_bytes: The memory for cached events of mutable states. Snapshots get the same amount again.
         log: A `MemoryLog` to use instead of a broker, in tests.
+        defaults: The set of defaults, such as "0.7". By default, it is that of the platform file or of
+            `MOLDAU_DEFAULTS`.
 
     Raises:
         ValueError: A number is out of range, `events` is empty, or its stored names are not valid and unique.
+        ConfigError: The set of defaults is unknown.
         TypeError: A class in `events` cannot be stored as an event.
 
     Example:
@@ -123,6 +126,7 @@ class SyncStore:
         concurrent_commits: int = 16,
         cache_bytes: int = 64 << 20,
         log: EventLog | None = None,
+        defaults: str | None = None,
     ) -> None:
         self.topic = topic
         self._recipe = _Recipe(
@@ -143,6 +147,7 @@ class SyncStore:
                 "concurrent_commits": concurrent_commits,
                 "cache_bytes": cache_bytes,
                 "log": log,
+                "defaults": defaults,
             }
         )
         # If events have personal data, iterators fetch one event at a time. A buffered event would still show its

@@ -11,6 +11,7 @@ from datetime import timedelta
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
+from moldau.core.base.defaults import SETTING, chosen_set
 from moldau.serialization.changes.renames import DeclaredRename, checked_renames
 from moldau.streams.dsl.async_steps import Lifespan
 from moldau.streams.dsl.captured_tables import check_changes, read_captured_table
@@ -63,9 +64,12 @@ class App:
             `settings`, or else localhost:9092.
         settings: Settings of the Kafka clients, the schema registry and the program, by their Kafka names. Command-line
             options override them.
+        defaults: The set of defaults, such as "0.7". By default, it is that of the platform file or of
+            `MOLDAU_DEFAULTS`.
 
     Raises:
         ValueError: The name is not valid.
+        ConfigError: The set of defaults is unknown.
 
     Example:
         >>> app = App("shop")
@@ -79,11 +83,18 @@ class App:
     """
 
     def __init__(
-        self, name: str, *, bootstrap_servers: str | None = None, settings: Mapping[str, str] | None = None
+        self,
+        name: str,
+        *,
+        bootstrap_servers: str | None = None,
+        settings: Mapping[str, str] | None = None,
+        defaults: str | None = None,
     ) -> None:
         self.name = checked_name(name, "an app")
         self.bootstrap_servers = bootstrap_servers
         self.settings = dict(settings or {})
+        if defaults:
+            self.settings[SETTING] = chosen_set(defaults)
         self._roots: list[Step] = []
         self._faust_changelogs: dict[str, FaustChangelog] = {}
         self._lifespans: list[Lifespan] = []

@@ -43,6 +43,7 @@ from moldau.streams.engine.topic_formats import SchemaIds, TopicFormats, ValueEn
 from moldau.streams.execution.error_handling import Headers, OffsetCallback
 from moldau.streams.execution.stream_time import ClockMode, EngineClock
 from moldau.streams.execution.user_loop import UserLoop
+from moldau.streams.runtime.config import DEAD_LETTER_TIME, StreamsConfig, with_defaults
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.memory_budget import MEMORY_BYTES, MemoryBudget
 from moldau.streams.state.snapshot_file import LoadedSnapshot
@@ -169,6 +170,7 @@ class TestDriver:
         self._routes: set[str] = set()
         # Describes the program. It is computed only when a test first replaces the program with another version.
         self._manifest: Manifest | None = None
+        self._settings = with_defaults(app.settings)
         self._use(app.plan())
         app.attach(lambda: self._engine)
         self._partitions = partitions
@@ -316,6 +318,7 @@ class TestDriver:
         if app is not None or rebuild or keep_state:
             self._edit(self._plan if app is None else app.plan(), OnEdit.of(rebuild=rebuild, keep_state=keep_state))
         if app is not None:
+            self._settings = with_defaults(app.settings)
             app.attach(lambda: self._engine)
         self._start()
 
@@ -464,6 +467,7 @@ class TestDriver:
             formats=self._formats,
             memory=self._memory,
         )
+        self._engine.dead_letter_time = self._settings.get(DEAD_LETTER_TIME, StreamsConfig().dead_letter_time)
         self._engine.stored_frontiers = self._frontiers
         for topic in inputs:
             for partition in range(self._partitions):

@@ -13,6 +13,7 @@ from pathlib import Path
 from pkgutil import resolve_name
 
 from tools.manual.commands import command_reference
+from tools.manual.defaults import defaults_list
 from tools.manual.docstrings import docstring_text
 from tools.manual.metrics import alerts_list, metrics_list
 from tools.manual.pages import GENERATED, manual_pages
@@ -24,6 +25,7 @@ from tools.manual.sql_functions import function_names, scalar_functions
 GENERATORS: dict[str, Callable[..., str]] = {
     "text": docstring_text,
     "settings": settings_list,
+    "defaults": defaults_list,
     "api": api_reference,
     "commands": command_reference,
     "metrics": metrics_list,

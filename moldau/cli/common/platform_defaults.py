@@ -25,6 +25,7 @@ from moldau.cli.common.errors import CliError
 from moldau.cli.common.output import message
 from moldau.cli.common.platform_socket import TIMEOUT_S, RunningPlatform, find_platform
 from moldau.cli.common.profile_files import REGISTRY_VARIABLE
+from moldau.core.base import defaults
 from moldau.core.base.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -171,8 +172,8 @@ def platform_connection(own: Connection, *, lends_login: bool = True) -> Connect
 def connect_to(platform: RunningPlatform, own: Connection, *, lends_login: bool = True) -> Connection:
     """Return the command's `own` connection, changed to the platform's address and client settings.
 
-    The platform's schema registry becomes the command's default. The platform's login is left out in three cases: the
-    user has given a login, `lends_login` is false, or the command might send the login outside the platform.
+    The command inherits the platform's schema registry and set of defaults. The platform's login is left out in three
+    cases: the user has given a login, `lends_login` is false, or the command might send the login outside the platform.
     """
     from moldau.client.config import follow_inherited_settings
 
@@ -191,10 +192,23 @@ def connect_to(platform: RunningPlatform, own: Connection, *, lends_login: bool 
     use.adopt(platform, f"broker {servers}{remark}")
     use.connection = replace(own, bootstrap=servers, settings={**client, **own.settings, "bootstrap.servers": servers})
     if "registry" in platform.addresses and not os.environ.get(REGISTRY_VARIABLE):
-        # Serializers read this variable, and child processes inherit it.
-        os.environ[REGISTRY_VARIABLE] = platform.addresses["registry"]
-        click.get_current_context().call_on_close(lambda: os.environ.pop(REGISTRY_VARIABLE, None))
+        _set_variable(REGISTRY_VARIABLE, platform.addresses["registry"])
+    if platform.defaults:
+        _set_variable(defaults.VARIABLE, platform.defaults)
     return use.connection
+
+
+def _set_variable(name: str, value: str) -> None:
+    """Set an environment variable until the command ends. The command's parts and child processes read it."""
+    before = os.environ.get(name)
+    os.environ[name] = value
+
+    def restore() -> None:
+        os.environ.pop(name, None)
+        if before is not None:
+            os.environ[name] = before
+
+    click.get_current_context().call_on_close(restore)
 
 
 def _knows_other_address(platform: RunningPlatform, settings: Mapping[str, str]) -> bool:

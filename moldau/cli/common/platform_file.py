@@ -23,7 +23,7 @@ from moldau.client.declarative.documents import documents, text_of, texts
 from moldau.client.declarative.items import DeclaredState
 from moldau.client.errors import InvalidAddress
 from moldau.client.pipeline.model import HEALTH_TIMEOUT_MS
-from moldau.core.base import config_providers
+from moldau.core.base import config_providers, defaults
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.log_format import FORMATS
 from moldau.core.base.options import option, parse, table
@@ -45,7 +45,7 @@ class PartKind(StrEnum):
 
 
 _RESOURCES = ("tenants", "topics", "groups", "users", "acls", "roles", "quotas", "mirrors")
-_KEYS = ("bootstrap", "state", "up", "client", *PartKind, "connectors", *_RESOURCES)
+_KEYS = (defaults.SETTING, "bootstrap", "state", "up", "client", *PartKind, "connectors", *_RESOURCES)
 _NAMED = (PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.SUBSCRIPTIONS, PartKind.SERVICES)
 _REQUIRED = {
     PartKind.STREAMS: {"app": "jobs:app"},
@@ -109,7 +109,13 @@ class SupervisorConfig:
         "log.level",
         "",
         choices=("", "TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"),
-        doc="The lowest level that the parts log.",
+        doc="The lowest level that Moldau logs in all parts.",
+    )
+    is_output_brief: bool = option(
+        "output.brief",
+        False,
+        doc="Whether `up` leaves out the routine messages of the broker and the registry, as it does in a terminal, "
+        "and repeats the line `ready` below later output. The log files have all messages.",
     )
     log_file_bytes: int = option(
         "log.file.bytes", 8 << 20, at_least=1024, doc="The size at which a part's log file is rotated."
@@ -148,6 +154,7 @@ class PlatformFile:
     config: SupervisorConfig = SupervisorConfig()
     client_file: str = ""  # the path of the properties file that `client` was read from
     omitted: Sequence[PartSection] = ()  # the stream programs that --without or --only leaves out
+    defaults: str = ""  # the set of defaults that the file chooses, if any
 
 
 def read_document(path: Path) -> dict[str, Any]:
@@ -194,8 +201,26 @@ def parse_platform(
     state = Path(os.path.expanduser(text_of(tables.get("state", ".moldau"), f"{name}: state"))).absolute()
     config = _supervisor_config(name, tables)
     return PlatformFile(
-        name, state, sections, bootstrap, registry_url, client, connectors, resources, config, client_file
+        name,
+        state,
+        sections,
+        bootstrap,
+        registry_url,
+        client,
+        connectors,
+        resources,
+        config,
+        client_file,
+        defaults=_defaults(name, tables),
     )
+
+
+def _defaults(name: str, tables: Mapping[str, Any]) -> str:
+    """Return the set of defaults that the file chooses, or "". Raise InvalidPlatform if the set is unknown."""
+    chosen = text_of(tables.get(defaults.SETTING, ""), f"{name}: {defaults.SETTING}").strip()
+    if problem := defaults.set_problem(chosen):
+        raise InvalidPlatform(name, f"{defaults.SETTING} = {chosen}", problem)
+    return chosen
 
 
 def _connector(where: str, table: Mapping[str, Any]) -> dict[str, str]:

@@ -47,6 +47,7 @@ class RunningPlatform:
     # The broker's settings for tiered storage.
     remote_settings: Mapping[str, str] = field(default_factory=dict, repr=False)
     feeds_dir: str = ""  # where queries learn of failed parts
+    defaults: str = ""  # the set of defaults that the platform's parts inherit, if any
 
     @property
     def name(self) -> str:

@@ -11,6 +11,7 @@ from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import emit_rows, message
 from moldau.cli.common.platform_defaults import platform_data_settings, platform_use
+from moldau.cli.diagnostics.doctor_defaults import defaults_note
 from moldau.cli.diagnostics.doctor_findings import CheckResult, exit_code, lines
 from moldau.client.config import Connection
 
@@ -52,6 +53,8 @@ def doctor(connection: Connection, output: str, data_dir: str | None, strict: bo
             click.echo(line)
     else:
         emit_rows(output, ("check", "status", "found"), [finding.row() for finding in findings])
+    if note := defaults_note(None if chosen["machine_only"] or exit_code(findings, strict=False) else connection):
+        message(note)
     code = exit_code(findings, strict=strict)
     if code and not chosen["machine_only"] and platform_use().hint:
         message(f"hint: {platform_use().hint}")

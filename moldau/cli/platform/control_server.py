@@ -22,6 +22,7 @@ from moldau.cli.platform.status_report import status_report
 from moldau.cli.platform.supervisor import PlatformSupervisor
 from moldau.client.config import from_java
 from moldau.client.net.tls_files import inline_pem_files
+from moldau.core.base.defaults import SETTING, chosen_set
 
 _RENEW_S = 2.0
 
@@ -106,14 +107,16 @@ class ControlServer:
             brokers=broker.brokers,
             remote_settings=broker.remote_settings,
             feeds_dir=os.path.abspath(file.state / FEEDS),
+            defaults=chosen_set(file.defaults),
         )
 
 
 def _program_settings(section: Mapping[str, str], state: Path) -> dict[str, str]:
-    """Return the settings that locate a stream program's state: `state.dir` and its tenant's login."""
+    """Return the settings that commands need for a stream program: `state.dir`, its tenant's login and its set."""
     login = from_java({key: value for key, value in section.items() if key.startswith(LOGIN_PREFIXES)})
     directory = os.path.expanduser(section.get("state.dir", str(state / "streams")))
-    return {**_with_absolute_paths(login), "state.dir": os.path.abspath(directory)}
+    own_set = {SETTING: section[SETTING]} if SETTING in section else {}
+    return {**_with_absolute_paths(login), **own_set, "state.dir": os.path.abspath(directory)}
 
 
 def _with_absolute_paths(settings: Mapping[str, str]) -> dict[str, str]:

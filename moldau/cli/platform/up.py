@@ -15,10 +15,12 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from moldau.cli.common.data_dir import VARIABLE, default_data_dir
+from moldau.cli.common.defaults_note import no_set_note
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.option_kinds import pairs_option, repeated_option
 from moldau.cli.common.output import message
 from moldau.cli.common.platform_socket import DEFAULT_FILE
+from moldau.core.base.defaults import chosen_set
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.extras import install_command
 from moldau.worker.command_messages import set_message_format
@@ -124,6 +126,7 @@ def _run(path: Path | None, read: Callable[[], PlatformFile], once: bool, watch:
     if path is not None:
         os.chdir(path.parent)
     file = read()
+    is_set_chosen = bool(chosen_set(file.defaults))
     # Lock first, so that a platform that is already running is reported as such, and not as a port in use.
     with StateDirectory(file.state, file.config.log_file_bytes) as state, closing(PortReservations()) as ports:
         platform = wire(file, ports, once=once, watch=watch)
@@ -134,6 +137,8 @@ def _run(path: Path | None, read: Callable[[], PlatformFile], once: bool, watch:
             view = TerminalView()
         elif file.config.log_format == "json":
             set_message_format("json")
+        if not is_set_chosen:
+            message(no_set_note(has_file=path is not None))
         watched = (path, lambda: wire(read(), ports, watch=True)) if watch and path is not None else None
         return asyncio.run(PlatformRun(platform, state, view, once=once, watched=watched).run())
 

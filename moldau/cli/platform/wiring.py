@@ -22,6 +22,7 @@ from moldau.cli.platform.state_dir import FEEDS, STATUS
 from moldau.client.config import Connection, follow_settings_file, from_java
 from moldau.client.net.tls_files import inline_pem_files
 from moldau.client.pipeline.failed_feeds import FEEDS_DIR
+from moldau.core.base import defaults
 from moldau.core.base.errors import ConfigError
 from moldau.worker.log_setup import FORMAT_VARIABLE, LEVEL_VARIABLE
 
@@ -94,12 +95,16 @@ class _Wiring:
         shared = {"MOLDAU_BOOTSTRAP": self._bootstrap, **({"MOLDAU_REGISTRY": registry} if registry else {})}
         shared[FEEDS_DIR] = os.path.abspath(self._file.state / FEEDS)
         worker = os.environ.get("MOLDAU_CONNECT") or (specs[PartKind.CONNECT].url if PartKind.CONNECT in specs else "")
-        log_settings = {FORMAT_VARIABLE: self._file.config.log_format, LEVEL_VARIABLE: self._file.config.log_level}
-        log_variables = {name: value for name, value in log_settings.items() if value}
-        shared |= log_variables
+        general = {
+            FORMAT_VARIABLE: self._file.config.log_format,
+            LEVEL_VARIABLE: self._file.config.log_level,
+            defaults.VARIABLE: self._file.defaults,
+        }
+        general = {name: value for name, value in general.items() if value}
+        shared |= general
         for name, spec in specs.items():
             if spec.kind is PartKind.BROKER:
-                specs[name] = replace(spec, environment=log_variables)
+                specs[name] = replace(spec, environment=general)
             else:
                 extra = {} if spec.kind is PartKind.SERVICES else {"MOLDAU_STATUS_DIR": str(self._file.state / STATUS)}
                 if worker and spec.kind is PartKind.SERVICES:

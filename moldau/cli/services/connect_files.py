@@ -18,6 +18,7 @@ from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.option_kinds import repeated_option
 from moldau.cli.common.platform_socket import DEFAULT_FILE, platforms_in
 from moldau.cli.common.profile_files import REGISTRY_VARIABLE
+from moldau.core.base.defaults import SETTING
 from moldau.core.base.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -86,8 +87,10 @@ def _enter_platform(path: Path) -> ConfigFiles:
     if "registry" in document and not os.environ.get(REGISTRY_VARIABLE):
         os.environ[REGISTRY_VARIABLE] = platform.registry_url or addresses.get("registry", _STOPPED_REGISTRY)
         context.call_on_close(lambda: os.environ.pop(REGISTRY_VARIABLE, None))
-    shared = ("key.converter", "value.converter", "config.providers", "consumer.")
+    shared = ("key.converter", "value.converter", "config.providers", "consumer.", SETTING)
     worker = {key: value for key, value in sections.get("connect", {}).items() if key.startswith(shared)}
+    if platform.defaults:
+        worker.setdefault(SETTING, platform.defaults)
     # Use the file's external cluster if the platform is stopped. A running platform is found later, through its socket.
     if platform.bootstrap and not addresses:
         worker["bootstrap.servers"] = platform.bootstrap

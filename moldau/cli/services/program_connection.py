@@ -11,6 +11,7 @@ import click
 from moldau.cli.common.output import message
 from moldau.cli.common.platform_defaults import connect_to, running_platform
 from moldau.cli.common.sql_files import program_id
+from moldau.core.base.defaults import SETTING
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
@@ -40,6 +41,8 @@ def program_connection(chosen: Connection, servers: str | None, settings: Mappin
     # that directory.
     if directory and context.command.name == "reset":
         settings = {"state.dir": directory, **settings}
+    if SETTING in section:  # it overrides the program's code, as under `moldau up`
+        settings = {**settings, SETTING: section.pop(SETTING)}
     if section:
         platform = replace(platform, client={**platform.client, **section}, pem_files={})
     return connect_to(platform, replace(chosen, settings={**settings, **chosen.settings}))

@@ -15,6 +15,7 @@ from moldau.cli.common.option_kinds import choice_option, file_option, limit_opt
 from moldau.cli.common.options import F, NumberRange
 from moldau.cli.common.output import message
 from moldau.cli.common.part_log import start_part_log
+from moldau.core.base.defaults import SETS, SETTING_DOC, Part, chosen_set, new_default_advice, supplied_settings
 from moldau.sql.postgres.protocol.limits import PortLimits
 from moldau.sql.service.limits import SqlLimits
 from moldau.worker.log_setup import set_up_logging
@@ -25,7 +26,8 @@ if TYPE_CHECKING:
 _COUNT = click.IntRange(1)
 _DIALECT_ADVICE = (
     "note: queries use DuckDB's dialect, so some results differ from PostgreSQL's. For PostgreSQL's tools, add "
-    '`dialect = "postgres"` to [sql], or --dialect postgres. The value "duckdb" hides this note.'
+    '`dialect = "postgres"` to [sql], or --dialect postgres. The value "duckdb" hides this note. '
+    f"{new_default_advice('dialect')}."
 )
 _PORT_LIMITS = {
     "connections_max": ("--max-connections", "The most connections in all."),
@@ -51,8 +53,10 @@ def listen_options(command: F) -> F:
         click.option(
             "--dialect",
             type=click.Choice(("postgres", "duckdb")),
-            help="With postgres, a query returns PostgreSQL's result or an error. The default is duckdb.",
+            help="With postgres, a query returns PostgreSQL's result or an error. The default is postgres with the "
+            "defaults of 0.7, and otherwise duckdb.",
         ),
+        click.option("--defaults", type=click.Choice(SETS), help=SETTING_DOC),
         click.option(
             "--postgres-defaults", is_flag=True, help="Truncate integer division, even of sums. Sort NULL as highest."
         ),
@@ -89,6 +93,8 @@ def serve(connection: Connection, registry: str, flags: dict[str, Any]) -> None:
     from moldau.worker.rest_server import listen
     from moldau.worker.shutdown import signal_handler
 
+    given = [name for name, value in flags.items() if value is not None]
+    flags = flags | supplied_settings(chosen_set(flags["defaults"]), Part.SQL_PORT, given)
     start_part_log()
     set_up_logging()
     host, port = split_address(flags["listen"] if ":" in flags["listen"] else f"127.0.0.1:{flags['listen']}")

@@ -20,6 +20,7 @@ from moldau.client.declarative.items import INTERNAL_TOPICS
 from moldau.connect.connector import Connector, SourceConnector, stop_unstarted
 from moldau.connect.converters import Converter
 from moldau.connect.patterns import DEFAULT_TIMEOUT_MS
+from moldau.connect.runtime.connector_defaults import with_defaults
 from moldau.connect.runtime.misplaced_settings import misplaced_settings
 from moldau.connect.runtime.plugins import find
 from moldau.connect.runtime.source import topic_creation
@@ -28,7 +29,7 @@ from moldau.connect.settings import BadSettings, Setting, checking, collecting, 
 from moldau.connect.transforms import registry
 from moldau.connect.transforms.chain import Chain
 from moldau.connect.transforms.java.regex import compile_pattern
-from moldau.core.base import config_providers
+from moldau.core.base import config_providers, defaults
 from moldau.core.base.options import HIDDEN
 from moldau.security.roles import CUT_TOPIC_PREFIX
 
@@ -53,6 +54,9 @@ class _CommonSettings:
     connector_name = Setting("name", str, doc="The connector's name.")
     connector_class = Setting(
         "connector.class", str, doc="A built-in connector, the connector of an installed package, or `MODULE:CLASS`."
+    )
+    defaults_name = Setting(
+        defaults.SETTING, str, None, allowed=defaults.SETS, doc="The set of defaults. By default, the worker's."
     )
     tasks_max = Setting(
         "tasks.max",
@@ -278,12 +282,14 @@ def _validated(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorCon
     }
     resolved = worker.resolve(used)
     kind = find(resolved["connector.class"])
+    resolved = with_defaults(kind, resolved, worker.defaults_name)
     is_source = issubclass(kind, SourceConnector)
     group: type[SourceSettings | SinkSettings] = SourceSettings if is_source else SinkSettings
     client = "producer.override." if is_source else "consumer.override."
     prefixes = ("key.converter.", "value.converter.", *_CLIENTS, *registry.PREFIXES, *(["topic.creation."] * is_source))
     known = declared(group)
-    taken = known.keys() - ({"node"} & declared(kind).keys())  # a user's connector may declare its own `node`
+    # A user's connector may declare these names itself, because earlier releases had no such settings.
+    taken = known.keys() - ({"node", defaults.SETTING} & declared(kind).keys())
     common = {name: value for name, value in resolved.items() if name in taken}
     own = {name: value for name, value in resolved.items() if name not in taken and not name.startswith(prefixes)}
     ignored = misplaced_settings(kind, own)

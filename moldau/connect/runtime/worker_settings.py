@@ -26,7 +26,7 @@ from moldau.connect.settings import (
     under,
 )
 from moldau.connect.transforms.registry import chain_passwords
-from moldau.core.base import config_providers
+from moldau.core.base import config_providers, defaults
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.core.base.java_regex import compile_java
 from moldau.security.redaction import Redactor
@@ -84,6 +84,13 @@ _PROVIDERS = {"file": "FileConfigProvider", "directory": "DirectoryConfigProvide
 class WorkerSettings:
     """The worker's own settings file for `moldau connect run`."""
 
+    defaults_name = Setting(
+        defaults.SETTING,
+        str,
+        None,
+        allowed=defaults.SETS,
+        doc=f"The set of defaults for the connectors. By default, that of the platform file or of {defaults.VARIABLE}.",
+    )
     group = Setting(
         "group.id",
         str,
@@ -243,6 +250,7 @@ class WorkerSettings:
             if not name.startswith((*parts, *_CLIENT)) and name not in ignored
         }
         self.settings: Mapping[str, Any] = parse_settings(declared(type(self)), own, "a worker")
+        defaults.chosen_set(self.defaults_name)  # rejects an unknown set in the variable before any connector starts
         for side in ("key", "value"):
             self.converter(side, None, {})
         if self.config_topic:

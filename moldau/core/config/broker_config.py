@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from moldau.core.base import defaults
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import CLUSTER_WIDE, INT_MAX, KIB, LONG_MAX, MIB, PER_BROKER, int32_option, option
 
@@ -50,10 +51,17 @@ def super_users_warning(text: str) -> str | None:
     return None
 
 
+def _factor_problem(factor: int) -> str | None:
+    return None if factor >= 1 or factor == -1 else "Value must be at least 1, or -1 to follow the cluster's size"
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BrokerConfig:
     """The general settings of a node: its identity, listeners, directories and limits."""
 
+    defaults_name: str = option(
+        defaults.SETTING, "", check=defaults.set_problem, nullable=True, doc=defaults.SETTING_DOC
+    )
     node_id: int = int32_option("node.id", 1, at_least=0, doc="The id of this node in its cluster.")
     process_roles: tuple[str, ...] = option(
         "process.roles",
@@ -163,8 +171,15 @@ class BrokerConfig:
     default_replication_factor: int = int32_option(
         "default.replication.factor",
         1,
+        check=_factor_problem,
+        doc="The default number of replicas of a new topic. -1 means one for each registered broker, up to three.",
+    )
+    new_topic_min_insync_replicas: int = int32_option(
+        "moldau.new.topic.min.insync.replicas",
+        1,
         at_least=1,
-        doc="The default number of replicas of a new topic.",
+        doc="The min.insync.replicas that is set on a new topic with more replicas than this number. It does not apply "
+        "if the topic sets its own minimum, or if the cluster's minimum is above 1.",
     )
     auto_create_topics_enable: bool = option(
         "auto.create.topics.enable", True, doc="Whether a topic is created when a client requests its metadata."

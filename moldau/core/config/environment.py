@@ -32,6 +32,7 @@ NOT_SETTINGS = frozenset(
         "MOLDAU_COMMAND_CONFIG",
         "MOLDAU_DATABASE",
         "MOLDAU_DATA_DIR",
+        "MOLDAU_DEFAULTS",  # it ranks below the setting in a file, unlike the other variables
         "MOLDAU_OUTPUT",
         "MOLDAU_OIDC_CLIENT_SECRET",
         "MOLDAU_PEER_HOME",

@@ -1,6 +1,6 @@
 """Merges a broker's settings from flags, environment variables and files into one mapping of strings.
 
-    flags  >  MOLDAU_...  >  KAFKA_...  >  files (a later one over an earlier one)  >  defaults of a mode
+    flags  >  MOLDAU_...  >  KAFKA_...  >  files (a later one over an earlier one)  >  a mode  >  the set of defaults
 
 Files are Java properties, or TOML if their name ends in .toml. In TOML, a key that is a prefix of another must be
 quoted: "max.connections.per.ip" = 5.
@@ -19,6 +19,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from moldau.core.base import defaults
 from moldau.core.base.config_providers import ConfigProviders, CredentialsUnavailable
 from moldau.core.base.documents import load_toml
 from moldau.core.base.errors import ConfigError
@@ -28,6 +29,8 @@ from moldau.core.base.text import decode_text
 from moldau.core.config import environment as config_environment
 from moldau.core.config import jaas_file, kafka_keys
 from moldau.core.config.sasl_config import listener_options
+
+SET_SOURCE = "the set of defaults"
 
 
 class RawSetting(NamedTuple):
@@ -103,7 +106,21 @@ def load(
                     sources[key] = given.source
     if problems:
         raise ConfigError("\n".join(problems))
-    return LoadedSettings(values, warnings, sources)
+    settings = LoadedSettings(values, warnings, sources)
+    _add_defaults(settings, environment)
+    return settings
+
+
+def _add_defaults(settings: LoadedSettings, environment: Mapping[str, str]) -> None:
+    """Add the name and the settings of the chosen set of defaults, if there is one."""
+    chosen = defaults.chosen_set(settings.values.get(defaults.SETTING), environment=environment)
+    if not chosen:
+        return
+    settings.values[defaults.SETTING] = chosen
+    settings.sources.setdefault(defaults.SETTING, f"variable {defaults.VARIABLE}")
+    supplied = defaults.supplied_settings(chosen, defaults.Part.BROKER, settings.values)
+    settings.values.update(supplied)
+    settings.sources.update(dict.fromkeys(supplied, SET_SOURCE))
 
 
 def read_file(path: str) -> dict[str, str]:

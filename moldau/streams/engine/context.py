@@ -54,6 +54,7 @@ class EngineContext:
         self.recent_drops = RecentDrops()
         self.missing_fields = MissingFields()
         self.origins: OriginMarker | None = None  # adds origin headers to dead letters; set by the worker
+        self.dead_letter_time = "record"  # the setting moldau.dead.letters.timestamp
         self.join_tables = JoinTables(plan, partitions, TableContext(self.formats, self.memory, write, self._drop))
         self.partitions = partitions
         self.start_offsets: dict[Partition, int] = {}  # streams start at these offsets; tables ignore them

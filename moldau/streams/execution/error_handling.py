@@ -123,6 +123,7 @@ class ErrorPolicy:
     origins: OriginMarker | None = None
     # True for an updating SQL query. An error then gets a hint that an intermediate result may have caused it.
     has_intermediate_rows: bool = False
+    keeps_timestamps: bool = True  # whether a dead letter has its record's timestamp, or the current time
 
     def remember(self, reason: str, place: tuple[str, int, int | None], message: str = "") -> None:
         """Keep the topic, partition and offset of a dropped record as an example."""
@@ -167,12 +168,14 @@ class ErrorPolicy:
         details |= {"partition": str(record.partition), "offset": str(-1 if record.offset is None else record.offset)}
         if stack:
             details["stacktrace"] = stack
+        if not self.keeps_timestamps and record.timestamp is not None:
+            details["timestamp"] = str(record.timestamp)
         headers: Headers = [header for header in unpack_headers(record.headers) if not header[0].startswith(_ERRORS)]
         headers += _error_headers(details)
         if self.origins is not None and record.offset is not None:
             headers += self.origins.added_headers(record.topic, record.key, record.value, headers)
         # Leave out a negative or future timestamp, because the broker might reject the dead letter for it.
-        time = record.timestamp if 0 <= (record.timestamp or 0) <= self.clock.now_ms else None
+        time = record.timestamp if self.keeps_timestamps and 0 <= (record.timestamp or 0) <= self.clock.now_ms else None
         try:
             self.write(self.source.dead_letters, record.key, record.value, time, headers=headers)
         except Unwritable as error:

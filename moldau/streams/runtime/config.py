@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from moldau.client.config import Connection
+from moldau.core.base import defaults
 from moldau.core.base.options import LONG_MAX, option, parse, table
 from moldau.serialization.settings import is_serializer_setting
 from moldau.streams.dsl.consistency import OUTPUT_BYTES_SETTING, STEP_OUTPUT_BYTES
@@ -14,10 +15,12 @@ from moldau.streams.runtime.start_position import SETTING, check_start
 from moldau.worker.listener import ListenerSecurity
 
 COMMIT_INTERVAL_MS = 100  # the default of Kafka Streams with exactly_once_v2
+DEAD_LETTER_TIME = "moldau.dead.letters.timestamp"
 
 
 @dataclass(frozen=True, slots=True)
 class StreamsConfig:
+    defaults_name: str = option(defaults.SETTING, "", check=defaults.set_problem, doc=defaults.SETTING_DOC)
     commit_interval_ms: int = option(
         "commit.interval.ms",
         COMMIT_INTERVAL_MS,
@@ -148,6 +151,13 @@ class StreamsConfig:
         doc="Whether a view with GROUP BY may use its aggregation's state, instead of storing its rows again in "
         "`APP-VIEW-changelog`. The value at a program's first start applies until it is reset.",
     )
+    dead_letter_time: str = option(
+        DEAD_LETTER_TIME,
+        "record",
+        choices=("record", "failure"),
+        doc="Whether a dead letter has its record's timestamp, or the time of the failure. Retention counts from that "
+        "time. With `failure`, the record's timestamp is in the header `__streams.errors.timestamp`.",
+    )
 
     @property
     def security(self) -> ListenerSecurity:
@@ -163,6 +173,12 @@ def _default_state_dir(environment: Mapping[str, str]) -> str:
     return os.path.join("/var/lib" if base.startswith("~") else base, "moldau", "streams")
 
 
+def with_defaults(settings: Mapping[str, str]) -> dict[str, str]:
+    """Return a program's settings together with those of its set of defaults. Raise ConfigError for an unknown set."""
+    chosen = defaults.chosen_set(settings.get(defaults.SETTING))
+    return {**defaults.supplied_settings(chosen, defaults.Part.PROGRAM, settings), **settings}
+
+
 def split_settings(connection: Connection) -> tuple[StreamsConfig, Connection]:
     """Split a connection's settings into the program's own settings and a connection for the Kafka clients.
 
@@ -173,4 +189,4 @@ def split_settings(connection: Connection) -> tuple[StreamsConfig, Connection]:
     others = {
         key: value for key, value in connection.settings.items() if key not in rows and not is_serializer_setting(key)
     }
-    return parse(StreamsConfig, own), replace(connection, settings=others)
+    return parse(StreamsConfig, with_defaults(own)), replace(connection, settings=others)

@@ -13,8 +13,10 @@ from datetime import timedelta
 from confluent_kafka import KafkaException
 
 from moldau.client.model import ConfigDescription
+from moldau.core.base.defaults import new_default_advice
 from moldau.core.base.errors import MoldauError
 from moldau.core.base.options import MS_PER_DAY
+from moldau.streams.runtime.config import DEAD_LETTER_TIME
 
 logger = logging.getLogger("moldau.streams")
 
@@ -27,8 +29,14 @@ _UNLIMITED = -1
 class RetentionWatch:
     """Warns once per topic about results that are older than its retention. It reads the configs only once."""
 
-    def __init__(self, configs: Callable[[str], list[ConfigDescription]], internal_topics: Iterable[str]) -> None:
+    def __init__(
+        self,
+        configs: Callable[[str], list[ConfigDescription]],
+        internal_topics: Iterable[str],
+        dead_letters: Iterable[str] = (),
+    ) -> None:
         self._configs = configs
+        self._dead_letters = set(dead_letters)
         self._retention_ms: dict[str, int | None] = dict.fromkeys(internal_topics, _UNLIMITED)  # None: unknown
 
     def check(self, timestamps: Mapping[str, int | None], now_ms: int) -> None:
@@ -41,7 +49,8 @@ class RetentionWatch:
             retention_ms = self._retention_ms[topic]
             if 0 <= (_DEFAULT_RETENTION_MS if retention_ms is None else retention_ms) < age_ms:
                 self._retention_ms[topic] = _UNLIMITED
-                logger.warning("%s", _warning(topic, age_ms, retention_ms))
+                advice = f". {new_default_advice(DEAD_LETTER_TIME)}" if topic in self._dead_letters else ""
+                logger.warning("%s%s", _warning(topic, age_ms, retention_ms), advice)
 
     def _look_up(self, topic: str) -> int | None:
         """Return the retention that applies to a topic's record timestamps: -1 if none, or None if unknown."""

@@ -84,7 +84,9 @@ class StreamWorker(WorkerContext):
         super().__init__(plan, connection, stopping, once=once)
         self._strategy = checked_strategy(self.connection.settings, is_consistent=self.options.is_consistent)
         self._first_start = FirstStart(plan, self.connection, self.options.start_position)
-        self._retention = RetentionWatch(lambda topic: self._quick_admin.topic_configs(topic), plan.internal_topics)
+        self._retention = RetentionWatch(
+            lambda topic: self._quick_admin.topic_configs(topic), plan.internal_topics, plan.dead_letters
+        )
         self.edits = EditGuard(self, edits or EditPolicy())
         self._output_partitions = OutputPartitionWatch(
             self.edits.table_outputs,
@@ -229,6 +231,7 @@ class StreamWorker(WorkerContext):
         engine.write_many = session.writer.write_many
         engine.write_changes = session.writer.write_changes
         engine.outputs.limit_bytes = self.options.step_output_bytes
+        engine.dead_letter_time = self.options.dead_letter_time
         engine.origins = OriginMarker(self.connection, ids)
         engine.fed.update(session.fed)
         engine.dropped.update(session.dropped)

@@ -39,3 +39,8 @@ def test_old_results_get_one_warning_if_they_expire(
         watch.check({"old": 1, "internal": 1, "new": now_ms, "untimed": None}, now_ms)
     assert described == ["old"]
     assert caplog.text.count("moldau topic alter old --set retention.ms") == warnings
+
+
+def test_the_warning_about_dead_letters_names_the_new_defaults(caplog: pytest.LogCaptureFixture) -> None:
+    RetentionWatch(lambda _: [], [], ["dead"]).check({"results": 1, "dead": 1}, 8 * MS_PER_DAY)
+    assert ['defaults = "0.7"' in message for message in caplog.messages] == [False, True]

@@ -16,10 +16,10 @@ from typing import Self, TypeVar
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.files import Files, OsFiles
-from moldau.core.config.node_config import parse_node_config
 from moldau.core.server.broker import BrokerServer
 from moldau.core.server.environment import NodeEnvironment
 from moldau.core.server.process.runner import loop_factory
+from tests.support.brokers.node_settings import node_config
 from tests.support.wire.connection import Wire
 
 T = TypeVar("T")
@@ -163,7 +163,7 @@ class InProcessBroker:
         self._loop = asyncio.get_running_loop()
         self._loop.set_exception_handler(lambda _loop, context: self.errors.append(str(context)))
         self._stop = asyncio.Event()
-        self.broker = BrokerServer(NodeEnvironment(parse_node_config(self._settings), self._files, self._clock))
+        self.broker = BrokerServer(NodeEnvironment(node_config(self._settings), self._files, self._clock))
         await self.broker.start()
         self.port = self.broker.endpoints[0].port
         self._started.set()

@@ -6,6 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from moldau.core.base import defaults
 from moldau.core.config.sasl_config import is_secret
 from tests.support.brokers.fork_server import Fork, ForkServer
 from tests.support.brokers.process import BrokerProcess
@@ -47,8 +48,11 @@ class MoldauBroker(BrokerProcess):
     def environment(self) -> dict[str, str]:
         """Secrets go by variables: the list of processes is for everybody."""
         secret = {variable_of(key): value for key, value in self.configs.items() if is_secret(key)}
-        version = {"PYTHONPATH": str(self.source)} if self.source is not None else {}
-        return {**super().environment(), **secret, **version}
+        environment = {**super().environment(), **secret}
+        if self.source is not None:
+            environment["PYTHONPATH"] = str(self.source)
+            environment.pop(defaults.VARIABLE, None)  # a release before 0.7 rejects it as an unknown setting
+        return environment
 
     def _spawn(self) -> subprocess.Popen[bytes] | Fork:
         command = [*self.prefix, *self.entrance, *self.command()]

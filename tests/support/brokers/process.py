@@ -17,6 +17,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
+from moldau.core.base import defaults
 from tests.support.brokers.fork_server import Fork
 from tests.support.brokers.ports import free_port
 
@@ -25,8 +26,12 @@ START_S = 180.0  # on a machine with twenty times more to do than it can
 
 
 def clean_environment() -> dict[str, str]:
-    """This process's environment without what a broker would take for its own settings."""
-    return {key: value for key, value in os.environ.items() if not key.startswith(("MOLDAU_", "KAFKA_"))}
+    """This process's environment without what a broker would take for its own settings, apart from the test's set."""
+    return {
+        key: value
+        for key, value in os.environ.items()
+        if key == defaults.VARIABLE or not key.startswith(("MOLDAU_", "KAFKA_"))
+    }
 
 
 class StartFailed(Exception):

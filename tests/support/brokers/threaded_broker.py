@@ -20,7 +20,7 @@ import msgspec
 from moldau.core.base.decoding import prepared
 from moldau.core.base.executors import DoneCallback, Executor
 from moldau.core.base.log_format import MOLDAU_LOGGER, ConsoleFormatter
-from moldau.core.config.node_config import NodeConfig, parse_node_config
+from moldau.core.config.node_config import NodeConfig
 from moldau.core.log.remote.config import RemoteConfig
 from moldau.core.log.remote.jobs import Job
 from moldau.core.log.remote.object_store import RemoteError
@@ -33,6 +33,7 @@ from moldau.core.server.subprocesses.remote_messages import FAILURES, Request, l
 from moldau.core.services.tiering.open_bucket import open_bucket
 from tests.support.brokers.cluster import NODES, Cluster
 from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.node_settings import node_config
 from tests.support.brokers.process import START_S, StartFailed
 
 SMALL_INTERNAL_TOPICS = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
@@ -63,7 +64,7 @@ class ThreadedBroker(MoldauBroker):
     def launch(self) -> None:
         self.directory.mkdir(parents=True, exist_ok=True)
         listeners = ",".join([f"PLAINTEXT://{self.bootstrap}", *self.more_listeners])
-        configs = parse_node_config({"log.dirs": str(self.data_dir), "listeners": listeners, **self.configs})
+        configs = node_config({"log.dirs": str(self.data_dir), "listeners": listeners, **self.configs})
         self._ready: Future[None] = Future()
         self._stopping: Future[None] = Future()
         self._ended: Future[bool] = Future()

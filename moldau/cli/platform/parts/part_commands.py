@@ -32,6 +32,7 @@ from moldau.cli.common.sql_files import is_sql_file, read_script
 from moldau.cli.platform.parts.captured_topics import captured_topics
 from moldau.cli.platform.parts.messages import CheckResult, PartSpec, StartRequest, program_of, split_list
 from moldau.cli.platform.parts.service_code import service_files
+from moldau.core.base.defaults import SETTING
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.extras import install_command
 from moldau.worker.command_messages import set_message_format
@@ -266,12 +267,14 @@ def _streams(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     # A stream program's section may set the otherwise reserved flag `rebuild`. The program rebuilds only once for each
     # edit, so restarts do not repeat the rebuild.
     wiring["rebuild"] = [spec.values.get("rebuild", "false")]
-    flags, settings = _flags(spec, run, wiring, taken=["app", "sql", "rebuild"], arguments=[program])
+    flags, settings = _flags(spec, run, wiring, taken=["app", "sql", "rebuild", SETTING], arguments=[program])
     with _blaming(f"{spec.name}.app"):
         is_faust = is_faust_app(program)
     if is_faust:
         inputs, name = check_faust(program, settings, once=spec.once)
         return CheckResult(inputs=inputs, application=name), _runner(run, [*flags, program], spec, settings)
+    if SETTING in spec.values:
+        settings[SETTING] = spec.values[SETTING]
     if is_sql_file(program):
         result = _check_sql(spec, program, settings)
         has_state_dir = False

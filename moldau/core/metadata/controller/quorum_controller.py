@@ -63,6 +63,8 @@ log = logging.getLogger("moldau.metadata")
 
 A = TypeVar("A")
 
+AUTOMATIC_REPLICAS_MAX = 3  # with default.replication.factor=-1
+
 
 class ControllerSettings(NamedTuple):
     """The controller's inputs from the node's configuration.
@@ -169,7 +171,7 @@ class QuorumController:
         if timeout_ms <= 0:
             return completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         decision = topic_creation.decide_creation(
-            self.latest, wanted, self.settings.defaults, self._random, admit, self.topic_policy(), self._nearly_full()
+            self.latest, wanted, self.topic_defaults(), self._random, admit, self.topic_policy(), self._nearly_full()
         )
         if validate_only:
             return self.writer.submit(Decision([], decision.answer), timeout_ms)
@@ -412,6 +414,15 @@ class QuorumController:
         """Return the ids of the brokers whose disks are too full for new partitions."""
         return self.membership.loads.nearly_full(self.latest.brokers, self.disk_limit)
 
+    def topic_defaults(self) -> TopicDefaults:
+        """Return the defaults for a topic that is created now, with a replication factor that is never -1."""
+        defaults = self.settings.defaults
+        if defaults.replication_factor == topic_creation.DEFAULT:
+            defaults = defaults._replace(replication_factor=self._within_cluster(AUTOMATIC_REPLICAS_MAX))
+        if self.settings.topics(self.latest, "").min_insync_replicas > 1:
+            defaults = defaults._replace(min_insync_replicas=1)  # topics inherit the minimum that the operator chose
+        return defaults
+
     def topic_policy(self) -> TenantTopicPolicy:
         """Return the tenants' limits for topics, as of the latest metadata."""
         return TenantTopicPolicy(self.latest, self.settings.topics(self.latest, ""), self.on_limit_reached)
@@ -428,17 +439,20 @@ class QuorumController:
         return [self._auto_create_spec(name) for name in names]
 
     def _auto_create_spec(self, name: str) -> NewTopic:
-        """Return the settings with which a topic is created automatically.
-
-        An internal topic's replication factor is capped at the number of registered brokers, running or not. Brokers on
-        one machine count as one, because their replicas would be lost together.
-        """
+        """Return the settings with which a topic is created automatically."""
         internal = self.settings.internal_topics.get(name)
         if internal is None:
             return NewTopic(name)
+        return internal._replace(replication_factor=self._within_cluster(internal.replication_factor))
+
+    def _within_cluster(self, factor: int) -> int:
+        """Return a replication factor capped at the number of registered brokers, running or not.
+
+        Brokers on one machine count as one, because their replicas would be lost together.
+        """
         brokers = usable_brokers(self.latest.brokers.values())
         places = {broker.rack or broker.id for broker in brokers} if self.settings.side_by_side else brokers
-        return internal._replace(replication_factor=max(1, min(internal.replication_factor, len(places))))
+        return max(1, min(factor, len(places)))
 
 
 def _observed(source: Pending[A], observe: Callable[[A], None]) -> Pending[A]:

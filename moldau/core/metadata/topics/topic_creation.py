@@ -21,6 +21,7 @@ from moldau.core.metadata.configs.dead_letters import mixed_cluster_problem
 from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, unlimited
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
 from moldau.core.metadata.mirrors import mirrored_topics
+from moldau.core.metadata.partitions.eligible_leader_replicas import MIN_ISR_CONFIG
 from moldau.core.metadata.tenants.shares import taken_by_share
 from moldau.core.metadata.topics import placement_constraints, replica_placer
 from moldau.core.metadata.topics.replica_placer import Placer, random_placer
@@ -57,11 +58,16 @@ class CreatedTopic(NamedTuple):
 
 
 class TopicDefaults(NamedTuple):
-    """The broker's `num.partitions` and `default.replication.factor`, and whether its file system ignores case."""
+    """The broker's settings for new topics, and whether its file system ignores case.
+
+    `min_insync_replicas` is stored in a topic that has more replicas than that. The topic can then lose one replica and
+    still take writes. A cluster-wide minimum would also apply to existing topics, and to those with two replicas.
+    """
 
     num_partitions: int = 1
     replication_factor: int = 1
     ignores_case: bool = False
+    min_insync_replicas: int = 1
 
 
 TopicCreationResults = dict[str, CreatedTopic | Refusal]
@@ -191,6 +197,8 @@ def _create(
     problem = placement_constraints.constraint_problem(image, configs, chain.from_iterable(placed))
     if problem is not None:
         return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)
+    if 1 < defaults.min_insync_replicas < len(placed[0]):
+        configs.setdefault(MIN_ISR_CONFIG, str(defaults.min_insync_replicas))
     id = topic.source_id or random_uuid(random(16))
     records: list[MetadataRecord] = [TopicRecord(name=topic.name, topic_id=id)]
     records += [

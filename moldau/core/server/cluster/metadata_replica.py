@@ -70,7 +70,12 @@ def make_controller(
     config = configs.broker
     settings = ControllerSettings(
         identity.cluster_id,
-        defaults=TopicDefaults(config.num_partitions, config.default_replication_factor, home.ignores_case),
+        defaults=TopicDefaults(
+            num_partitions=config.num_partitions,
+            replication_factor=config.default_replication_factor,
+            ignores_case=home.ignores_case,
+            min_insync_replicas=config.new_topic_min_insync_replicas,
+        ),
         internal_topics=_internal_topics(configs),
         bootstrap=formatter.read_bootstrap(env.files, home.path),
         group_limits=configs.groups.limits() | configs.share.limits(),

@@ -235,7 +235,7 @@ class MetadataSync:
         env = self._env
         source = self._source
         controller = self._controller
-        defaults = controller.settings.defaults
+        defaults = controller.topic_defaults()
         sync = TopicSync(
             mirror=source.name,
             config=source.config,

@@ -172,5 +172,12 @@ class StageBuilder:
         source = self._plan.stream_of(root)
         updates = root.label in self._plan.sql_stages and not root.has_event_time
         return ErrorPolicy(
-            source, engine.write_output, engine.dropped, engine.clock, engine.recent_drops, engine.origins, updates
+            source,
+            engine.write_output,
+            engine.dropped,
+            engine.clock,
+            engine.recent_drops,
+            engine.origins,
+            has_intermediate_rows=updates,
+            keeps_timestamps=engine.dead_letter_time == "record",
         )

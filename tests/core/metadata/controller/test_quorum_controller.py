@@ -10,12 +10,13 @@ from hypothesis import strategies as st
 
 from moldau.core.base.errors import ErrorCode, Refusal, StorageError
 from moldau.core.base.pending import Pending
+from moldau.core.log.config import LogConfig
 from moldau.core.metadata import record_serde
 from moldau.core.metadata.features import DEFAULT_LEVELS
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.loader import MetadataLoader
 from moldau.core.metadata.topics.partition_creation import NewPartitions
-from moldau.core.metadata.topics.topic_creation import CreatedTopic, NewTopic
+from moldau.core.metadata.topics.topic_creation import CreatedTopic, NewTopic, TopicDefaults
 from moldau.core.metadata.topics.topic_records import TopicToDelete
 from moldau.core.protocol.stored.metadata import (
     BeginTransactionRecord,
@@ -160,6 +161,33 @@ def test_internal_topics_are_not_on_one_machine_twice(side_by_side: bool, copies
     committed(node, node.controller.ensure_topics(["__consumer_offsets"]))
     partitions = node.controller.image.topics_by_name["__consumer_offsets"].partitions
     assert {len(partition.replicas) for partition in partitions} == {copies}
+
+
+@pytest.mark.parametrize(
+    ("brokers", "topic", "cluster_minimum", "replicas", "minimum"),
+    [
+        (1, NewTopic("a"), 1, 1, None),
+        (2, NewTopic("a"), 1, 2, None),  # a minimum of two would stop writes at each restart
+        (3, NewTopic("a"), 1, 3, "2"),
+        (5, NewTopic("a"), 1, 3, "2"),
+        (5, NewTopic("a", 1, 4), 1, 4, "2"),
+        (3, NewTopic("a", 1, 1), 1, 1, None),
+        (3, NewTopic("a", configs=[("min.insync.replicas", "1")]), 1, 3, "1"),
+        (3, NewTopic("a"), 3, 3, None),
+    ],
+)
+def test_replicas_and_their_minimum_follow_the_size_of_the_cluster(brokers, topic, cluster_minimum, replicas, minimum):
+    defaults = TopicDefaults(replication_factor=-1, min_insync_replicas=2)
+    node = started(Node(defaults=defaults, topics=LogConfig(min_insync_replicas=cluster_minimum)))
+    for id in range(2, brokers + 1):
+        committed(node, node.controller.membership.register_broker(registration_of(node, id)))
+        beat(node, id)
+    assert committed(node, node.controller.create_topics([topic]))["a"].replication_factor == replicas
+    image = node.controller.image
+    assert (len(image.partition("a", 0).replicas), image.config(2, "a").get("min.insync.replicas")) == (
+        replicas,
+        minimum,
+    )
 
 
 def test_producer_id_blocks_are_not_reused_after_a_restart() -> None:

@@ -1,0 +1,165 @@
+"""Defines the named sets of defaults, from which a project chooses one.
+
+A new default that could change a working job is a row of `NEW_DEFAULTS`. Each row gives an ordinary setting another
+value. A part calls `supplied_settings` once, where it reads its settings. No other code asks which set is chosen, so
+any row can be overridden by its setting alone.
+
+A released set never changes. Its successor has all of its rows, and adds others.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection, Mapping
+from enum import StrEnum
+from typing import NamedTuple
+
+from moldau.core.base.errors import ConfigError
+
+SETTING = "defaults"
+VARIABLE = "MOLDAU_DEFAULTS"
+SETS = ("0.6", "0.7")  # oldest first; the oldest has no rows, and applies if no set is chosen
+NEWEST = SETS[-1]
+SETTING_DOC = f"The set of defaults: {' or '.join(SETS)}. By default, that of the platform file or of {VARIABLE}."
+
+
+class Part(StrEnum):
+    """A kind of component that has settings. A connector is named by its class."""
+
+    BROKER = "broker"
+    SQL_PORT = "SQL port"
+    PROGRAM = "stream program"
+    S3_SINK = "S3Sink"
+
+
+class NewDefault(NamedTuple):
+    """A setting to which the set `since` gives the value `new` instead of `old`.
+
+    `existing` tells the user what adopting the row means for data and clients that are already there. The row does not
+    apply if one of the settings in `yields_to` is given. If `needs` lists settings or options, the row has no effect
+    on a part that has none of them.
+    """
+
+    since: str
+    part: Part
+    key: str
+    old: str
+    new: str
+    why: str
+    existing: str
+    needs: tuple[str, ...] = ()
+    yields_to: tuple[str, ...] = ()
+
+
+NEW_DEFAULTS = (
+    NewDefault(
+        since="0.7",
+        part=Part.BROKER,
+        key="default.replication.factor",
+        old="1",
+        new="-1",
+        why="A new topic gets a replica on each broker, up to three, so that a lost disk loses no records.",
+        existing="Existing topics keep their replicas. `moldau reassign plan --replication-factor 3` adds more.",
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.BROKER,
+        key="moldau.new.topic.min.insync.replicas",
+        old="1",
+        new="2",
+        why="A new topic with three replicas acknowledges a record only when two of them have it.",
+        existing="Existing topics stay. To change one, run `moldau topic alter TOPIC --set min.insync.replicas=2`.",
+        yields_to=("min.insync.replicas",),
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.BROKER,
+        key="moldau.oauthbearer.tenant.claim.required",
+        old="false",
+        new="true",
+        why="A token that lacks the tenant claim is rejected, instead of logging in outside of all tenants.",
+        existing="Operators whose tokens have no tenant need a password, a certificate or a listener of their own.",
+        needs=("moldau.oauthbearer.tenant.claim.name",),
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.BROKER,
+        key="moldau.oauthbearer.password.users.allowed",
+        old="true",
+        new="false",
+        why="An account at the identity provider cannot take the rights of a local user with the same name.",
+        existing="ACLs stay valid. A user who has both logins can use only the password, until you delete it.",
+        needs=("sasl.oauthbearer.jwks.endpoint.url", "sasl.server.callback.handler.class"),
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.SQL_PORT,
+        key="dialect",
+        old="duckdb",
+        new="postgres",
+        why="A query returns PostgreSQL's result or an error. In DuckDB's dialect, `7 / 2` is 3.5 instead of 3.",
+        existing="Check saved queries. A session gets DuckDB's dialect with `SET moldau.dialect = 'duckdb'`.",
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.PROGRAM,
+        key="moldau.dead.letters.timestamp",
+        old="record",
+        new="failure",
+        why="A dead letter is kept for its topic's whole retention time, even if the failed record is old.",
+        existing="Stored dead letters keep their timestamps. New ones have the record's timestamp in a header.",
+        needs=("dead_letters",),
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.S3_SINK,
+        key="timestamp.extractor",
+        old="Wallclock",
+        new="Record",
+        why="A record is stored under its own day and hour, even if the sink is behind or reads a backlog.",
+        existing="Stored files stay where they are, and the sink continues at its offsets.",
+        needs=("partitioner.class", "rotate.interval.ms"),
+    ),
+)
+
+
+def set_problem(name: str) -> str | None:
+    """Return why `name` is not a set of defaults, or None if it is one. Empty text chooses no set, and is valid."""
+    if name == "" or name in SETS:
+        return None
+    return f"there is no such set of defaults; this version has {' and '.join(SETS)}"
+
+
+def chosen_set(*names: str | None, environment: Mapping[str, str] = os.environ) -> str:
+    """Return the first set among `names`, or else the variable's. Return "" if no set is chosen.
+
+    List a part's own choice before those that it inherits. Raise ConfigError if the chosen set is unknown.
+    """
+    choices = [(SETTING, name) for name in names] + [(VARIABLE, environment.get(VARIABLE))]
+    for source, choice in choices:
+        if name := str(choice or "").strip():
+            if problem := set_problem(name):
+                raise ConfigError(f"{source}={name}: {problem}")
+            return name
+    return ""
+
+
+def rows_of(name: str, part: str, given: Collection[str] = ()) -> list[NewDefault]:
+    """Return the rows of the set `name` for a part, without those that its explicit settings, `given`, override."""
+    included = SETS[: SETS.index(name) + 1] if name else ()
+    return [
+        row
+        for row in NEW_DEFAULTS
+        if row.since in included and row.part == part and not any(key in given for key in (row.key, *row.yields_to))
+    ]
+
+
+def supplied_settings(name: str, part: str, given: Collection[str] = ()) -> dict[str, str]:
+    """Return the settings that the set `name` adds to a part's explicit settings, whose keys are `given`."""
+    return {row.key: row.new for row in rows_of(name, part, given)}
+
+
+def new_default_advice(key: str) -> str:
+    """Return the words with which a warning names the set that changes a setting's old default."""
+    row = next(row for row in NEW_DEFAULTS if row.key == key)
+    return f'The set {SETTING} = "{row.since}" avoids this, with {row.key}={row.new}'

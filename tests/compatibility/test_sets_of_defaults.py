@@ -1,0 +1,80 @@
+"""Pins each set of defaults, as the parts read it. `test_recorded_outputs.py` pins all defaults without a set.
+
+After a release, never edit its set here. A new row belongs in the next set.
+"""
+
+import pytest
+
+from moldau.client.config import Connection
+from moldau.connect.runtime.config import validate_config
+from moldau.connect.runtime.worker_settings import WorkerSettings
+from moldau.connect.settings import declared
+from moldau.core.base.defaults import NEW_DEFAULTS, SETS, VARIABLE, Part, supplied_settings
+from moldau.core.base.options import table
+from moldau.core.config.node_config import options
+from moldau.core.config.sources import load
+from moldau.sql.postgres.protocol.settings import DEFAULTS
+from moldau.streams.runtime.config import StreamsConfig, split_settings
+from tests.compatibility.record import read_recording
+
+pytestmark = pytest.mark.essential
+
+OLD = {
+    "broker": {
+        "default.replication.factor": 1,
+        "moldau.new.topic.min.insync.replicas": 1,
+        "moldau.oauthbearer.tenant.claim.required": False,
+        "moldau.oauthbearer.password.users.allowed": True,
+    },
+    "SQL port": {"dialect": "duckdb"},
+    "stream program": {"moldau.dead.letters.timestamp": "record"},
+    "S3Sink": {"timestamp.extractor": "Wallclock"},
+}
+PINNED = {
+    "": OLD,
+    "0.6": OLD,
+    "0.7": {
+        "broker": {
+            "default.replication.factor": -1,
+            "moldau.new.topic.min.insync.replicas": 2,
+            "moldau.oauthbearer.tenant.claim.required": True,
+            "moldau.oauthbearer.password.users.allowed": False,
+        },
+        "SQL port": {"dialect": "postgres"},
+        "stream program": {"moldau.dead.letters.timestamp": "failure"},
+        "S3Sink": {"timestamp.extractor": "Record"},
+    },
+}
+
+
+def effective_settings(name):
+    """Return all settings of each part that sets nothing, while the variable names the set."""
+    given = load(options(), flags={}, environment={VARIABLE: name}, files=(), mode={}).values
+    program = split_settings(Connection("", {}))[0]
+    required = {"name": "lake", "connector.class": "S3Sink", "topics": "logs", "s3.bucket.name": "lake"}
+    sink = validate_config(required, WorkerSettings({})).make()
+    return {
+        "broker": {key: row.parse(given[key]) if key in given else row.default for key, row in options().items()},
+        "SQL port": {"dialect": DEFAULTS["moldau.dialect"]} | supplied_settings(name, Part.SQL_PORT),
+        "stream program": {key: getattr(program, row.field) for key, row in table(StreamsConfig).items()},
+        "S3Sink": {key: sink.settings[key] for key in declared(type(sink))},
+    }
+
+
+@pytest.mark.parametrize("name", ["", *SETS])
+def test_a_set_changes_exactly_its_pinned_settings(name, monkeypatch):
+    monkeypatch.setenv(VARIABLE, "")
+    without_set = effective_settings("")
+    monkeypatch.setenv(VARIABLE, name)
+    expected = {part: settings | PINNED[name][part] for part, settings in without_set.items()}
+    expected["broker"]["defaults"] = name
+    assert effective_settings(name) == expected
+
+
+def test_the_table_states_the_defaults_of_the_last_release():
+    """`moldau defaults` prints these values as the settings that keep today's behaviour."""
+    released = read_recording("settings")
+    for row in NEW_DEFAULTS:
+        old = OLD[row.part][row.key]
+        assert row.old == (str(old).lower() if isinstance(old, bool) else str(old))
+        assert released.get(row.part, {}).get(row.key, old) == old

@@ -1,0 +1,50 @@
+"""How a broker chooses its set of defaults."""
+
+import asyncio
+
+import pytest
+
+from moldau import Broker
+from moldau.core.base.errors import ConfigError
+from moldau.core.config.node_config import options
+from moldau.core.config.sources import RawSetting, load
+
+FACTOR = "default.replication.factor"
+
+
+@pytest.mark.parametrize(
+    ("in_file", "variable", "factor"),
+    [
+        ("", "", None),
+        ("", "0.7", "-1"),
+        ("defaults=0.7", "0.6", "-1"),
+        ("defaults=0.6", "0.7", None),
+        (f"defaults=0.7\n{FACTOR}=1", "0.7", "1"),
+    ],
+)
+def test_a_setting_wins_then_the_brokers_set_then_the_variable(tmp_path, in_file, variable, factor):
+    file = tmp_path / "server.properties"
+    file.write_text(in_file)
+    settings = load(options(), flags={}, environment={"MOLDAU_DEFAULTS": variable}, files=[str(file)], mode={})
+    assert (settings.values.get(FACTOR), settings.warnings) == (factor, [])
+
+
+def test_a_joining_node_keeps_the_clusters_settings():
+    settings = load(options(), flags={}, environment={"MOLDAU_DEFAULTS": "0.7"}, files=[], mode={FACTOR: "2"})
+    assert settings.values[FACTOR] == "2"
+
+
+@pytest.mark.parametrize(("key", "text"), [("defaults", "0.9"), (FACTOR, "0"), (FACTOR, "-2")])
+def test_an_invalid_value_stops_the_start(key, text):
+    with pytest.raises(ConfigError, match=f"-X: Invalid value {text} for configuration {key}"):
+        load(options(), flags={key: RawSetting(text, "-X")}, environment={}, files=[], mode={})
+
+
+@pytest.mark.parametrize(("config", "factor"), [({}, -1), ({"defaults": "0.6"}, 1)])
+def test_an_embedded_broker_reads_the_variable(monkeypatch, config, factor):
+    async def configured_factor():
+        async with Broker(config=config) as broker:
+            return broker.server.configs.broker.default_replication_factor
+
+    monkeypatch.setenv("MOLDAU_DEFAULTS", "0.7")
+    assert asyncio.run(configured_factor()) == factor
