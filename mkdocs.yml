@@ -167,6 +167,7 @@ nav:
       - operate/disasters.md
       - operate/apply.md
       - operate/upgrade.md
+      - operate/defaults.md
   - Reference:
       - Contents: reference/index.md
       - Python:
@@ -178,6 +179,7 @@ nav:
       - Platform and broker:
           - Commands: reference/commands.md
           - Platform file: reference/platform.md
+          - Sets of defaults: reference/defaults.md
           - Broker and topic settings: reference/config.md
           - Metrics: reference/metrics.md
           - OpenTelemetry settings: reference/opentelemetry.md

@@ -48,6 +48,7 @@ services:
     image: ${MOLDAU_IMAGE:-moldau}
     entrypoint: [moldau, registry, --listener, "0.0.0.0:8081", --name, registry]
     environment:
+      MOLDAU_DEFAULTS: "0.7"
       MOLDAU_BOOTSTRAP: kafka:19092
     healthcheck:
       disable: true
@@ -64,6 +65,7 @@ services:
     network_mode: host
     entrypoint: [moldau, console, --registry, "http://localhost:8081"]
     environment:
+      MOLDAU_DEFAULTS: "0.7"
       MOLDAU_BOOTSTRAP: localhost:${KAFKA_PORT:-9092}
     healthcheck:
       disable: true

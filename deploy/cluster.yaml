@@ -18,6 +18,7 @@ x-node: &node
   restart: unless-stopped
 
 x-settings: &settings
+  MOLDAU_DEFAULTS: "0.7"
   # The same on every node. `moldau storage random-uuid` makes another one.
   CLUSTER_ID: MkU3OEVBNTcwNTJENDM2Qk
   KAFKA_PROCESS_ROLES: broker,controller

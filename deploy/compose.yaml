@@ -14,6 +14,7 @@ services:
       dockerfile: deploy/Dockerfile
     image: ${MOLDAU_IMAGE:-moldau}
     environment:
+      MOLDAU_DEFAULTS: "0.7"
       # Inside this network clients use moldau:19092, on this machine localhost:9092.
       KAFKA_LISTENERS: INSIDE://0.0.0.0:19092,OUTSIDE://0.0.0.0:9092
       KAFKA_ADVERTISED_LISTENERS: INSIDE://moldau:19092,OUTSIDE://${KAFKA_HOST:-localhost}:${KAFKA_PORT:-9092}
@@ -37,6 +38,7 @@ services:
     network_mode: host
     entrypoint: [moldau, console]
     environment:
+      MOLDAU_DEFAULTS: "0.7"
       MOLDAU_BOOTSTRAP: localhost:${KAFKA_PORT:-9092}
     healthcheck:
       disable: true

@@ -62,6 +62,7 @@ services:
   moldau:
     <<: *node
     environment:
+      MOLDAU_DEFAULTS: "0.7"
       KAFKA_LISTENERS: INSIDE://0.0.0.0:19092,OUTSIDE://0.0.0.0:9092
       KAFKA_ADVERTISED_LISTENERS: INSIDE://moldau:19092,OUTSIDE://${KAFKA_HOST:-localhost}:${KAFKA_PORT:-9092}
       KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: INSIDE:SASL_SSL,OUTSIDE:SASL_SSL
@@ -88,6 +89,7 @@ services:
     entrypoint: [moldau, console, --listen, "0.0.0.0:8080", --registry, "https://registry:8081"]
     command: [--url, "http://${KAFKA_HOST:-localhost}:8080"]
     environment: &inside
+      MOLDAU_DEFAULTS: "0.7"
       MOLDAU_BOOTSTRAP: moldau:19092
       MOLDAU_COMMAND_CONFIG: /etc/moldau/console.properties
     healthcheck:

@@ -7,6 +7,9 @@ imagePullSecrets: []
 fullnameOverride: ""
 # "": derived from the namespace and release name. Reused or restored volumes need their existing id.
 clusterId: ""
+# The set of defaults for the nodes and services, such as "0.7"; `moldau defaults` explains it. Choose it in your own
+# values, as ../sample-values.yaml does. The chart chooses none, so that an upgrade does not change a working job.
+defaults: ""
 
 # Nodes. The first `controllers` of them keep the metadata and elect leaders; it must not change later.
 replicas: 3

@@ -202,6 +202,10 @@ spec:
           value: {{ include "moldau.name" $root }}.{{ $root.Release.Namespace }}:9092
         - name: MOLDAU_COMMAND_CONFIG
           value: /tmp/client.properties
+        {{- with $root.Values.defaults }}
+        - name: MOLDAU_DEFAULTS
+          value: {{ quote . }}
+        {{- end }}
         - name: POD_IP
           valueFrom: {fieldRef: {fieldPath: status.podIP}}
         {{- if .everyMachine }}

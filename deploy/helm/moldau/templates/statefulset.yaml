@@ -105,6 +105,10 @@ spec:
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
             - name: CLUSTER_ID
               value: {{ include "moldau.clusterId" . }}
+            {{- with .Values.defaults }}
+            - name: MOLDAU_DEFAULTS
+              value: {{ quote . }}
+            {{- end }}
             # Controllers with empty volumes would start a new, empty cluster.
             {{- $format := .Values.storage.format | default "install" }}
             - name: MOLDAU_AUTO_FORMAT_ENABLE
