@@ -206,6 +206,13 @@ if command -v cc >/dev/null 2>&1 && ! fresh .generators "$key"; then
     "$venv/bin/python" -m bench.build && stamp .generators "$key" || say "the load generators could not be built"
 fi
 
+# Maven runs only briefly, and the Go clients do little work. Optimising either would double the time of their builds.
+export MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${MAVEN_OPTS:-}"
+if command -v go >/dev/null 2>&1; then
+    GOFLAGS="'-gcflags=all=-N -l -dwarf=false' $(go env GOFLAGS)"
+    export GOFLAGS
+fi
+
 if command -v mvn >/dev/null 2>&1 && command -v java >/dev/null 2>&1; then
     key=$(hash_of tests/support/peer.pom.xml tests/support/peer.py)
     if ! fresh .peer "$key" || [ -n "$("$venv/bin/python" -m tests.support.peer missing)" ]; then
