@@ -26,6 +26,16 @@ ENVIRONMENT = dict(os.environ)  # without the changes of the test that needs the
 HANDLERS = "moldau.core.server.handlers"
 PRELOADED = ("uvloop", "moldau.cli.main", "moldau.cli.broker.serve", "moldau.core.server.process.runner")
 
+# The interpreter and the dynamic linker read the variables with these prefixes only when a process starts.
+STARTUP_PREFIXES = ("PYTHON", "LD_")
+
+
+def can_fork(command: Sequence[str], environment: Mapping[str, str]) -> bool:
+    """Return whether a fork would behave like a new process with this command line and environment."""
+    names = (name for name in {*environment, *ENVIRONMENT} if name.startswith(STARTUP_PREFIXES))
+    starts_alike = all(environment.get(name) == ENVIRONMENT.get(name) for name in names)
+    return starts_alike and list(command[:2]) == [sys.executable, "-m"]
+
 
 class ForkServer:
     """The client of a server process, which starts with the first fork. `close` kills the forks that are left."""
@@ -37,7 +47,7 @@ class ForkServer:
 
     def start(self, command: Sequence[str], directory: Path, environment: Mapping[str, str], log: Path) -> Fork:
         """Run `python -m MODULE ...` in a fork. Its output is appended to `log`."""
-        assert list(command[:2]) == [sys.executable, "-m"], command
+        assert can_fork(command, environment), command
         log.touch()  # the caller may read it before the fork has opened it
         start = {"argv": command[2:], "directory": str(directory), "environment": environment, "log": str(log)}
         return Fork(self, self.ask({"start": start}))

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from moldau.core.base import defaults
 from moldau.core.config.sasl_config import is_secret
-from tests.support.brokers.fork_server import Fork, ForkServer
+from tests.support.brokers.fork_server import Fork, ForkServer, can_fork
 from tests.support.brokers.process import BrokerProcess
 
 # What tests want of every broker: no wait before the first rebalance, and the loopback listener only.
@@ -56,7 +56,7 @@ class MoldauBroker(BrokerProcess):
 
     def _spawn(self) -> subprocess.Popen[bytes] | Fork:
         command = [*self.prefix, *self.entrance, *self.command()]
-        if self.fork_server is None or self.source is not None or command[:2] != [sys.executable, "-m"]:
+        if self.fork_server is None or not can_fork(command, self.environment()):
             return super()._spawn()
         return self.fork_server.start(command, self.directory, self.environment(), self.log_path)
 

@@ -1,4 +1,4 @@
-"""Starts the brokers of `slow` and `essential` tests as forks, which saves their imports."""
+"""Starts the tests' brokers as forks, which saves their imports. `make prove` starts each one afresh."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ server = ForkServer()
 
 @pytest.hookimpl(tryfirst=True)  # before the fixtures, which may start brokers
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    MoldauBroker.fork_server = server if tier_of(item) in ("slow", "essential") and not proving() else None
+    MoldauBroker.fork_server = server if tier_of(item) in ("slow", "essential", "external") and not proving() else None
 
 
 def pytest_unconfigure() -> None:
