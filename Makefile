@@ -46,13 +46,15 @@ check-changed: setup-check lint ## the same, with only the tests that uncommitte
 test: lint ## style, layers, unit tests, released formats, and a scenario for each layer; needs only Python
 	@$(RUN_TESTS) unit,essential
 
-test-all: test test-slow test-external ## test, test-slow and test-external
+# One run of both tiers imports each test file once, and fills the waits of one tier with the work of the other.
+test-all: test setup ## test, and then the tests of test-slow and test-external together
+	@$(RUN_TESTS) slow,external --beside '$(MYPY)'
 
 test-slow: setup-check ## types, simulations, and the other scenarios with real processes; needs only Python
 	@$(RUN_TESTS) slow --beside '$(MYPY)'
 
 test-external: setup ## the tests with Apache Kafka, other languages' clients, databases, browsers and the manual's pages
-	@$(RUN_TESTS) external --beside '$(MYPY) --platform darwin --cache-dir .mypy_cache/darwin'
+	@$(RUN_TESTS) external
 
 prove: export PROVE = 1
 prove: export PROVE_SHARE ?= 0.01
@@ -60,6 +62,7 @@ prove: export PROVE_SEED ?= $(NEW_SEED)
 prove: setup-prove ## all tests, with long runs, large matrices and the deployments, in random order and with new seeds
 	@echo "To repeat this run: PROVE_SEED=$$PROVE_SEED make prove"
 	@PYTHONHASHSEED=$$PROVE_SEED $(RUN_TESTS) unit,slow,essential,external,prove \
+		--beside '$(MYPY) --platform darwin --cache-dir .mypy_cache/darwin' \
 		--pytest="-p randomly --randomly-seed=$$PROVE_SEED --timeout=7200"
 
 bench: setup-prove ## Moldau beside its peers; updates bench/results.json and the figures in the docs

@@ -1,9 +1,9 @@
 """Runs the tests of some tiers in parallel jobs: `python -m tools.run_tests unit,essential`.
 
-A job is one pytest process with the tests of one folder. So the order of tests does not depend on the machine, each
-test file is imported once, and a shared server runs only as long as its folder's tests. The variable JOBS says how many
-jobs run at once. It prints progress, failures and a summary. The cost of each test, and the jobs' whole output with the
-tests' figures, are written to `build/test-costs/`.
+A job is one pytest process with the tests of one folder, or with a fixed share of them. So the order of tests does not
+depend on the machine, few test files are imported twice, and a shared server runs only as long as its folder's tests.
+The variable JOBS says how many jobs run at once. It prints progress, failures and a summary. The cost of each test, and
+the jobs' whole output with the tests' figures, are written to `build/test-costs/`.
 """
 
 from __future__ import annotations
@@ -28,40 +28,45 @@ from typing import NamedTuple
 
 from tools.affected_tests import affected_tests, changed_files
 
-# Each of these folders is a job, without the listed folders below it. Those that wait most come first, and short ones
-# that only compute come last, so that no core idles at the end.
+# Each of these folders is a job, without the listed folders below it. Those that take longest come first, and short
+# ones that only compute come last, so that no core idles at the end.
 FOLDERS = (
     "tests/soak",
     "tests/manual",
-    "tests/connect/cdc/mysql",
-    "tests/durability/tiered",
-    "tests/interop",
-    "tests/eventstore",
-    "tests/connect",
     "tests/interop/cluster",
-    "tests/connect/sql",
+    "tests/connect/cdc/mysql",
+    "tests/eventstore",
     "tests/connect/cdc",
     "tests/durability",
+    "tests/examples",
+    "tests/interop/protocol",
+    "tests/connect",
+    "tests/connect/sql/sink",
     "tests/durability/layers",
-    "tests/registry",
+    "tests/durability/tiered",
+    "tests/interop",
+    "tests/console",
     "tests/interop/commands",
     "tests/interop/layers",
     "tests/cli",
+    "tests/sql",
+    "tests/connect/sql",
     "tests/streams",
+    "tests/core",
     "tests/core/server",
     "tests/streams/runtime",
-    "tests/examples",
-    "tests/core",
+    "tests/deploy",
+    "tests/registry",
     "tests",
     "tests/streams/sql",
-    "tests/deploy",
-    "tests/console",
     "tests/tenants",
     "tests/client",
     "tests/core/server/cluster",
     "tests/conformance",
     "tests/testing",
 )
+# The `external` tests of these folders would outlast all other jobs. They share no servers, so jobs divide them.
+SHARDS = {"tests/manual": 3, "tests/examples": 2}
 # Each job spends seconds on its imports. A run of only these tiers is short, and therefore has fewer jobs.
 QUICK_TIERS = {"unit", "essential"}
 QUICK_FOLDERS = (
@@ -132,13 +137,15 @@ def main() -> int:
     options = [f"--tiers={arguments.tiers}", *shlex.split(arguments.pytest)]
     folders = QUICK_FOLDERS if QUICK_TIERS.issuperset(arguments.tiers.split(",")) else FOLDERS
     for folder, paths in split(folders, files):
-        jobs.append(pytest_job(folder, [*options, "-m", "not alone", *paths], scratch))
+        for name, shard in shards_of(folder, arguments.tiers):
+            own_files = scratch / str(len(jobs))  # short, because the path of a Unix socket is limited
+            jobs.append(pytest_job(name, [*options, "-m", "not alone", *shard, *paths], own_files))
     # Tests with processes wait most of their time, so a core needs several jobs. The other tiers compute more.
-    jobs_per_core = 4 if "slow" in arguments.tiers and "external" not in arguments.tiers else 3
+    jobs_per_core = 4 if "slow" in arguments.tiers and "prove" not in arguments.tiers else 3
     concurrency = int(os.environ.get("JOBS") or min(jobs_per_core * (os.cpu_count() or 1), 12))
     outcomes = run_jobs(jobs, concurrency, scratch)
     if "external" in arguments.tiers:
-        alone = pytest_job("alone", [*options, "-m", "alone", *files_with_alone_tests()], scratch)
+        alone = pytest_job("alone", [*options, "-m", "alone", *files_with_alone_tests()], scratch / str(len(jobs)))
         outcomes += run_jobs([alone], 1, scratch)
     return summarize(arguments.tiers, outcomes, scratch)
 
@@ -179,14 +186,22 @@ def split(folders: tuple[str, ...], files: list[str] | None) -> Iterator[tuple[s
             yield folder, own_files
 
 
+def shards_of(folder: str, tiers: str) -> list[tuple[str, list[str]]]:
+    """Return the name of each job of a folder, with the arguments that select its share of the tests."""
+    if folder not in SHARDS or "external" not in tiers:
+        return [(folder, [])]
+    shards = (f"{number}/{SHARDS[folder]}" for number in range(1, SHARDS[folder] + 1))
+    return [(f"{folder} {shard}", ["-p", "tests.support.plugins.shards", f"--shard={shard}"]) for shard in shards]
+
+
 def files_with_alone_tests() -> list[str]:
     """Search the files' text for the mark, because importing all of them would take a minute."""
     paths = sorted(Path("tests").rglob("test_*.py"))
     return [str(path) for path in paths if ALONE_MARK.search(path.read_text(encoding="utf-8"))]
 
 
-def pytest_job(name: str, arguments: list[str], scratch: Path) -> Job:
-    own = scratch / str((*FOLDERS, "alone").index(name))  # short, because the path of a Unix socket is limited
+def pytest_job(name: str, arguments: list[str], own: Path) -> Job:
+    """Return a job that has its temporary files in the folder `own`, and its costs beside that folder."""
     return Job(name, [sys.executable, "-m", "pytest", "-q", f"--basetemp={own}", f"--costs={own}.tsv", *arguments])
 
 

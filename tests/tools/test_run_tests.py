@@ -84,6 +84,13 @@ def test_the_external_tier_has_the_tests_with_servers_and_those_that_run_alone(t
     assert (status, ran) == (0, ["test_alone", "test_database"]), output
 
 
+def test_the_shards_of_a_folder_run_each_of_its_tests_once(tmp_path):
+    pages = "@pytest.mark.external\n@pytest.mark.parametrize('page', 'abcd')\ndef test_page(page): ..."
+    status, output, ran = run_tests(tmp_path, {"tests/manual/test_pages.py": TIERED + pages}, "slow,external")
+    assert (status, ran) == (0, ["test_database", *(f"test_page[{page}]" for page in "abcd"), "test_slow"]), output
+    assert (tmp_path / "build/test-costs/slow,external.log").read_text().count("2 passed") == 3
+
+
 @pytest.mark.skipif(sys.platform != "linux", reason="other systems may skip tests")
 def test_failures_skips_undeclared_needs_and_crashes_fail_the_run(tmp_path):
     failing = """
