@@ -48,7 +48,7 @@ class Recordings:
         for scenario in sorted(scenarios, key=lambda scenario: scenario.name):
             if scenario.name in known:
                 self._transcripts[scenario.name] = known[scenario.name]
-                path = self._folder / ("cluster" if scenario.on_cluster else "node") / f"{scenario.area}.json"
+                path = self._folder / file_of(scenario)
                 files.setdefault(path, []).append(_text(scenario.name, known[scenario.name]))
         for path in set(self._files()) - set(files):
             path.unlink()
@@ -58,6 +58,11 @@ class Recordings:
 
     def _files(self) -> list[Path]:
         return sorted(self._folder.glob("*/*.json"))
+
+
+def file_of(scenario: Scenario) -> str:
+    """Return the path of the file that has a scenario's recording, relative to the folder of recordings."""
+    return f"{'cluster' if scenario.on_cluster else 'node'}/{scenario.area}.json"
 
 
 def _text(name: str, transcript: Transcript) -> str:
