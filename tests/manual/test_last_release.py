@@ -1,7 +1,7 @@
 """The samples in the last release's manual run with today's package.
 
-`make test-all` checks the pages with Python samples, and `make prove` checks all pages. If one of today's pages has the
-same samples, its run in `test_samples.py` counts for both.
+`make test-all` checks the main pages with Python samples, and `make prove` checks all pages. If one of today's pages
+has the same samples, its run in `test_samples.py` counts for both.
 """
 
 import ast
@@ -37,7 +37,9 @@ def released_pages_with(text):
 
 
 RELEASED_PAGES = released_pages_with("```")
-PYTHON_PAGES = released_pages_with("```python")
+# A fixed selection keeps the time bounded, however many pages change. The output of the last one has differed before.
+MAIN_PAGE = re.compile(r"README\.md|docs/tutorials/.*|docs/\w+/index\.md|docs/streams/running\.md")
+MAIN_PAGES = [path for path in released_pages_with("```python") if MAIN_PAGE.fullmatch(path)]
 
 
 def runnable_content(page, docs):
@@ -88,7 +90,7 @@ def todays_contents():
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
-    "path", [pytest.param(path, marks=() if path in PYTHON_PAGES else pytest.mark.prove) for path in RELEASED_PAGES]
+    "path", [pytest.param(path, marks=() if path in MAIN_PAGES else pytest.mark.prove) for path in RELEASED_PAGES]
 )
 def test_the_released_samples_are_unchanged_or_run_as_shown(released_root, todays_contents, path):
     page = released_root / path
@@ -137,8 +139,8 @@ def test_the_released_examples_of_the_reference_run_as_shown(released_root, pack
 
 
 def test_the_released_pages_are_found(released_root):
-    assert PYTHON_PAGES
-    assert all((released_root / path).exists() for path in PYTHON_PAGES)
+    assert MAIN_PAGES
+    assert all((released_root / path).exists() for path in MAIN_PAGES)
 
 
 PAGE = """Some prose.
