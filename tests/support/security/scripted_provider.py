@@ -29,6 +29,7 @@ def token_broker_settings(directory: Path, keys: bytes) -> dict[str, str]:
         "sasl.oauthbearer.jwks.endpoint.url": (directory / "keys.json").as_uri(),
         "sasl.oauthbearer.expected.audience": AUDIENCE,
         "moldau.oauthbearer.tenant.claim.name": "tenant",
+        "moldau.oauthbearer.tenant.claim.required": "false",
         "moldau.oauthbearer.groups.claim.name": "groups",
         "authorizer.class.name": STANDARD_AUTHORIZER,
         "super.users": "User:alice",

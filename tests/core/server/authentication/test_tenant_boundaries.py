@@ -86,6 +86,8 @@ def site(issuer: certificates.Site, ports: dict[str, int], tmp_path_factory: pyt
         "moldau.oauthbearer.groups.claim.name": "groups",
         "listener.name.claims.sasl.enabled.mechanisms": "OAUTHBEARER",
         "listener.name.claims.moldau.oauthbearer.tenant.claim.name": "team",
+        "moldau.oauthbearer.tenant.claim.required": "false",
+        "moldau.oauthbearer.password.users.allowed": "true",
         "ssl.client.auth": "required",
         "ssl.principal.mapping.rules": r"RULE:^CN=(.*)@.*$/$1/,RULE:^CN=(.*)\.(.*)$/$1\/$2/",
         "moldau.ssl.tenant.mapping.rules": "RULE:^CN=.*@(.*)$/$1/",

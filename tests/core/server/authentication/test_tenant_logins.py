@@ -44,7 +44,9 @@ OAUTH = {
     "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,OAUTHBEARER",
     CALLBACK_HANDLER_KEY: UNSIGNED_HANDLER,
     "moldau.oauthbearer.tenant.claim.name": "org.team",
+    "moldau.oauthbearer.tenant.claim.required": "false",
     "moldau.oauthbearer.groups.claim.name": "groups",
+    PASSWORD_USERS_KEY: "true",
 }
 
 
