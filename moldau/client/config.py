@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import socket
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from moldau.client.errors import InvalidAddress, NotListening
 from moldau.client.net.known_brokers import KnownBrokers
 from moldau.client.net.tls_files import follow_inline_pem, with_current_pem
+from moldau.client.net.token_user import TokenUsers, declaring_user, token_user
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.core.base.properties import decode_properties, parse_properties
 from moldau.security.sasl.jaas import jaas_options
@@ -109,7 +110,8 @@ class Connection:
     """The address and client settings of a cluster, and a factory for confluent-kafka clients.
 
     `settings` use librdkafka's names and include `bootstrap.servers`. If no bootstrap server responds, the connection
-    falls back to other brokers that it has seen. Copies of a connection share that list of brokers.
+    falls back to other brokers that it has seen. Copies of a connection share that list of brokers. They also share
+    `token_users`, so that no renewed access token logs one of them in as another user.
 
     If `idle_links` is set, the blocking connections of `open_link` are kept there and reused.
     """
@@ -119,6 +121,10 @@ class Connection:
     timeout_s: float = 10.0
     known: KnownBrokers = field(default_factory=KnownBrokers, compare=False, repr=False)
     idle_links: IdleLinks | None = field(default=None, compare=False, repr=False)
+    token_users: TokenUsers = field(default_factory=TokenUsers, compare=False, repr=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "settings", self.token_users.attach(self.settings, self.known))
 
     @classmethod
     def build(
@@ -300,8 +306,7 @@ class Connection:
     def _settings(self, extra: Mapping[str, Any]) -> dict[str, Any]:
         """Return the complete settings for a new confluent-kafka client.
 
-        They include the current certificates and the fallback servers. A fixed or file-based access token is passed
-        through a callback, because librdkafka accepts it in no other way.
+        They include the current certificates and the fallback servers.
         """
         settings: dict[str, Any] = {**extra, **with_current_pem(self.settings)}
         if fallbacks := self.fallback_servers:
@@ -311,12 +316,23 @@ class Connection:
 
             settings.setdefault("error_cb", TlsErrorLog())
         if "OAUTHBEARER" in (settings.get("sasl.mechanism"), settings.get("sasl.mechanisms")):
-            from moldau.client.oidc.saved_login import current_token
-            from moldau.core.net.access_token import is_token_file
-
-            if settings.get("sasl.password") or is_token_file(self.settings):
-                settings["oauth_cb"] = lambda _: tuple(current_token(self.settings))
+            settings |= self._token_settings(settings.get("error_cb"))
         return settings
+
+    def _token_settings(self, error_callback: Callable[[Any], None] | None) -> dict[str, Any]:
+        """Return the settings that give librdkafka its access tokens, and keep it logged in as the same user.
+
+        A fixed or file-based access token is passed through a callback, because librdkafka accepts it in no other way.
+        """
+        from moldau.client.oidc.saved_login import current_token
+        from moldau.core.net.access_token import is_token_file
+
+        user = token_user(self.settings)
+        settings: dict[str, Any] = {"error_cb": user.error_callback(error_callback)}
+        if self.settings.get("sasl.password") or is_token_file(self.settings):
+            # The third value is a principal, which librdkafka only displays.
+            return settings | {"oauth_cb": lambda _: (*current_token(self.settings), user.name, user.extensions())}
+        return settings | declaring_user(self.settings)
 
 
 def properties_text(path: str | None) -> str:

@@ -70,6 +70,10 @@ class LoginEnded(SignOnFailed):
     """The tokens of `moldau login` are missing, or can no longer be refreshed."""
 
 
+class UserChanged(LoginFailed):
+    """A renewed access token is for another user or tenant than the one with which the client started."""
+
+
 class Unreachable(MoldauError):
     """No broker responds at any of the addresses."""
 

@@ -20,10 +20,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, Self
 
-from moldau.client.net.credentials import takes_login
+from moldau.client.net.credentials import checked_token, takes_login
 from moldau.client.net.http_client import cluster_cas, load_trust, parse_base_url, trust_files
 from moldau.client.net.tls_files import CA_SETTINGS
-from moldau.client.oidc.saved_login import current_token
+from moldau.client.net.token_user import with_user_of
 from moldau.core.base import options
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import INT_MAX, option
@@ -183,9 +183,9 @@ class SerializerSettings:
         # Do not always inherit the login, because it is a secret that may be meant only for the cluster. The CAs are
         # not secret.
         with_login = not parsed.urls or parsed._asks_to_inherit
-        changes["inherited"] = {
-            key: _text(value) for key, value in (client_settings or {}).items() if with_login or key in CA_SETTINGS
-        }
+        client_settings = client_settings or {}
+        inherited = {key: _text(value) for key, value in client_settings.items() if with_login or key in CA_SETTINGS}
+        changes["inherited"] = with_user_of(client_settings, inherited)
         if parsed.user_info and "basic.auth.credentials.source" not in texts:
             changes["credentials_source"] = "USER_INFO"
         parsed = dataclasses.replace(parsed, **changes)
@@ -309,7 +309,7 @@ def _sasl_login(settings: Mapping[str, str]) -> dict[str, Any]:
 
 
 def _token_login(settings: Mapping[str, str]) -> dict[str, Any]:
-    return {"token": lambda: current_token(settings).text}
+    return {"token": lambda: checked_token(settings)}
 
 
 def _text(value: Any) -> str:

@@ -18,6 +18,8 @@ from typing import Any
 
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 
+from moldau.client.errors import UserChanged
+
 RebalanceCallback = Callable[[Consumer, list[TopicPartition]], None]
 
 _LEAVE_S = 2.0
@@ -65,14 +67,15 @@ class GroupConsumer(Consumer):
         is_member = self._is_subscribed
         self._is_subscribed = False
         self._is_closing = True
-        try:
-            if is_member and self._stop_reading():
-                while self.poll(0) is not None:  # discard queued errors, to reach the rebalance event
-                    pass
-                if self._is_classic and self._is_incremental and not self._is_static:
-                    self._await_leave()
-        finally:
-            super().close()
+        with suppress(UserChanged):  # like an outage, a rejected login must not interrupt the caller's cleanup
+            try:
+                if is_member and self._stop_reading():
+                    while self.poll(0) is not None:  # discard queued errors, to reach the rebalance event
+                        pass
+                    if self._is_classic and self._is_incremental and not self._is_static:
+                        self._await_leave()
+            finally:
+                super().close()
 
     def _await_leave(self) -> None:
         """Poll until librdkafka has sent LeaveGroup, or a short timeout passes.

@@ -10,6 +10,7 @@ from functools import lru_cache
 
 from moldau.client.errors import LoginFailed
 from moldau.client.net.tls_files import tls_files, with_current_pem
+from moldau.client.net.token_user import token_user
 from moldau.client.oidc.saved_login import current_token
 from moldau.core.net.access_token import supports_token_settings
 from moldau.security.errors import AuthenticationFailed
@@ -98,13 +99,14 @@ def sasl_dialogue(settings: Mapping[str, str], nonce: str = "") -> SaslClientMes
     password = settings.get("sasl.password", "")
     if mechanism not in (*MECHANISMS, OAUTHBEARER):
         raise LoginFailed(f"this command does not support {mechanism}: use {', '.join(MECHANISMS)} or {OAUTHBEARER}")
+    extensions: list[str] = []
     if mechanism == OAUTHBEARER:
         password = current_token(settings).text
+        extensions = [f"{name}={value}" for name, value in token_user(settings).extensions().items()]
     elif not (user and password):
         raise LoginFailed(f"{mechanism} needs sasl.username and sasl.password")
-    return _raising_login_failed(
-        sasl_client.client_messages(mechanism, user, password, nonce or secrets.token_urlsafe(NONCE_BYTES))
-    )
+    nonce = nonce or secrets.token_urlsafe(NONCE_BYTES)
+    return _raising_login_failed(sasl_client.client_messages(mechanism, user, password, nonce, extensions))
 
 
 def _raising_login_failed(messages: SaslClientMessages) -> SaslClientMessages:

@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from moldau.client.errors import LoginFailed, UnsupportedApi, raise_for_error
+from moldau.client.net.token_user import TokenUser
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol.api_spec import ApiSpec, api_of
 from moldau.core.protocol.codec import decoder, encoder
@@ -116,10 +117,11 @@ class ClientProtocol:
         self._codecs.clear()
 
 
-def authenticate(mechanism: str, dialogue: SaslClientMessages) -> Exchange:
+def authenticate(mechanism: str, dialogue: SaslClientMessages, user: TokenUser) -> Exchange:
     """Yield the requests of a SASL login. The caller sends each response back into the generator.
 
-    Raise KafkaError if the broker rejects the credentials, and LoginFailed for other failures.
+    Raise KafkaError if the broker rejects the credentials, UserChanged if an access token is not for `user`, and
+    LoginFailed for other failures.
     """
     token = next(dialogue)
     handshake = yield SaslHandshakeRequest(mechanism), SaslHandshakeResponse, 1
@@ -128,6 +130,7 @@ def authenticate(mechanism: str, dialogue: SaslClientMessages) -> Exchange:
         raise LoginFailed(f"SASL mechanism {mechanism} is not enabled on this listener (enabled: {enabled})")
     while True:
         response = yield SaslAuthenticateRequest(token), SaslAuthenticateResponse, 1
+        user.on_login_response(response.error_message)
         raise_for_error(response.error_code, response.error_message)
         try:
             token = dialogue.send(response.auth_bytes)

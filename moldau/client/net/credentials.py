@@ -10,6 +10,8 @@ from collections.abc import Mapping
 from typing import TypedDict
 from urllib.parse import urlsplit
 
+from moldau.client.config import Connection
+from moldau.client.net.token_user import TokenSettings, token_user
 from moldau.client.oidc.saved_login import current_token, uses_saved_login
 
 _LOCAL = frozenset({"localhost", "127.0.0.1", "::1"})
@@ -31,8 +33,23 @@ def credentials(url: str, settings: Mapping[str, str]) -> HttpLogin:
     if not _has_login(settings) or is_withheld(url, settings) or _parts(url)[1]:
         return {}
     if "OAUTHBEARER" in (settings.get("sasl.mechanism"), settings.get("sasl.mechanisms")):
-        return {"token": current_token(settings).text}
+        return {"token": checked_token(settings)}
     return {"user": settings.get("sasl.username", ""), "password": settings.get("sasl.password", "")}
+
+
+def checked_token(settings: Mapping[str, str]) -> str:
+    """Return the current access token, for a client that cannot tell the broker which user it expects.
+
+    If that user is known, a new token is first tried at the broker. Raise UserChanged if it is for another user, and
+    the errors of `Connection.check`.
+    """
+    token = current_token(settings).text
+    user = token_user(settings)
+    if isinstance(settings, TokenSettings) and user.name and token != user.checked_token:
+        fixed = TokenSettings({**settings, "sasl.password": token}, user)
+        Connection(settings["bootstrap.servers"], fixed, known=user.known).check()
+        user.checked_token = token
+    return token
 
 
 def takes_login(url: str) -> bool:

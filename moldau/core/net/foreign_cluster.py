@@ -2,23 +2,35 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from weakref import WeakSet
 
 from moldau.core.net.node_client import NodeAddress
 from moldau.core.net.node_connection import NodeConnection
+from moldau.security.sasl.expected_user import EXTENSION, announced_user, extension_value
 
 RESPONSES_MAX = 16  # all incomplete responses together may use as much memory as this many of the largest size
 
 
 class ForeignCluster:
-    """Limits the memory for another cluster's responses, and remembers its brokers' versions and failures."""
+    """Limits the memory for another cluster's responses, and remembers its versions, failures and login."""
 
     def __init__(self, response_max: int) -> None:
         self._response_max = response_max
         self.connections: WeakSet[NodeConnection] = WeakSet()
         self.versions: dict[NodeAddress, Mapping[int, tuple[int, int]]] = {}  # the version ranges, by API key
         self.failures: dict[NodeAddress, str] = {}  # an empty text means that the cause is unknown
+        self._token_user = ""  # the user of the first access token, if the cluster has named it
+
+    def on_login(self, message: str | None) -> None:
+        """Remember the user that the message of a successful login names, if it is the first one."""
+        self._token_user = self._token_user or announced_user(message)
+
+    def login_extensions(self, configured: Sequence[str]) -> Sequence[str]:
+        """Return a login's SASL extensions. They keep a renewed token from logging in as another user or tenant."""
+        if not self._token_user or any(pair.startswith(f"{EXTENSION}=") for pair in configured):
+            return configured
+        return [*configured, f"{EXTENSION}={extension_value(self._token_user)}"]
 
     def size_problem(self, size: int) -> str:
         """Return why a response of `size` bytes may not be received now, or an empty string."""

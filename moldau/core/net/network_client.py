@@ -302,7 +302,8 @@ class _ManagedConnection:
             offered = ", ".join(handshake.mechanisms) or "no mechanism"
             raise _ConnectFailed(RequestFailure.LOGIN, f"the listener accepts {offered}, not {login.mechanism}")
         nonce = secrets.token_urlsafe(NONCE_BYTES)
-        messages = sasl_client.client_messages(login.mechanism, login.user, password, nonce, login.extensions)
+        extensions = login.extensions if login.foreign is None else login.foreign.login_extensions(login.extensions)
+        messages = sasl_client.client_messages(login.mechanism, login.user, password, nonce, extensions)
         message: bytes | None = next(messages)
         while message is not None:
             sent_at = self._loop.time()
@@ -313,6 +314,8 @@ class _ManagedConnection:
                     raise _ConnectFailed(RequestFailure.LOGIN, text)
                 hint = SCRAM_HINT if login.mechanism.startswith("SCRAM") else ""
                 raise _ConnectFailed(RequestFailure.LOGIN, f"the login of {login.user} failed: {text}{hint}")
+            if login.foreign is not None:
+                login.foreign.on_login(response.error_message)
             lifetime_s = response.session_lifetime_ms / 1000
             self._renew_at = sent_at + RENEW_AT * lifetime_s if lifetime_s else 0
             message = await self._compute(partial(_next_message, messages, response.auth_bytes))

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from moldau.core.base.pending import Pending
 from moldau.security.errors import AuthenticationFailed, InvalidToken
+from moldau.security.sasl import expected_user
 from moldau.security.sasl.authenticator import SaslResult, SaslServer
 from moldau.security.sasl.scram import saslname_decoded
 from moldau.security.tenants.tenant import USER_SEPARATOR
@@ -61,6 +62,14 @@ class ExpectedClaims(NamedTuple):
     groups_max: int = 200
 
 
+class FirstMessage(NamedTuple):
+    """A client's first message. `authzid` and `expected_user` are empty if it does not name them."""
+
+    authzid: str
+    token: str
+    expected_user: str
+
+
 TokenValidator = Callable[[str], Pending[ValidatedToken | InvalidToken]]
 
 
@@ -74,27 +83,31 @@ class OAuthBearerSaslServer(SaslServer):
     def step(self, token: bytes) -> bytes | Pending[SaslResult]:
         if self._refused:
             raise AuthenticationFailed(_REFUSAL if token == _ACKNOWLEDGED else "Invalid OAUTHBEARER message")
-        authzid, bearer_token = parse_first(token)
-        return self._check(bearer_token).map(lambda bearer: self._checked(authzid, bearer))
+        first = parse_first(token)
+        return self._check(first.token).map(lambda bearer: self._checked(first, bearer))
 
-    def _checked(self, authzid: str, bearer: ValidatedToken | InvalidToken) -> SaslResult:
+    def _checked(self, first: FirstMessage, bearer: ValidatedToken | InvalidToken) -> SaslResult:
         """Return the SASL response for a checked token, and adopt the token's identity if it is valid."""
         if isinstance(bearer, InvalidToken):
             self._refused = True
             return _REFUSAL.encode()
-        if authzid and authzid != bearer.subject:
+        if first.authzid and first.authzid != bearer.subject:
             return AuthenticationFailed(
                 "Authentication failed: Client requested an authorization id that is different from the token's "
                 "principal name"
             )
-        self.user = bearer.in_tenant(bearer.prefix + bearer.subject)
+        user = bearer.in_tenant(bearer.prefix + bearer.subject)
+        if first.expected_user and first.expected_user != user:
+            self.claimed = user
+            return AuthenticationFailed(f"Authentication failed: {expected_user.mismatch(first.expected_user, user)}")
+        self.user = user
         self.expires_ms = bearer.expires_ms
         self.tenant, self.groups = bearer.tenant, frozenset(map(bearer.in_tenant, bearer.groups))
         return b""
 
 
-def parse_first(message: bytes) -> tuple[str, str]:
-    """Return the authorization id and the token in a client's first message, or raise AuthenticationFailed."""
+def parse_first(message: bytes) -> FirstMessage:
+    """Parse a client's first message, or raise AuthenticationFailed."""
     try:
         match = _FIRST.fullmatch(message.decode())
     except UnicodeDecodeError:
@@ -106,4 +119,5 @@ def parse_first(message: bytes) -> tuple[str, str]:
     auth = _AUTH.fullmatch(values.pop("auth", ""))
     if auth is None or auth["scheme"].lower() != "bearer" or len(values) + 1 != len(pairs):
         raise AuthenticationFailed("Invalid OAUTHBEARER client first message: 'auth' must be 'Bearer' and one token")
-    return saslname_decoded(match["authzid"] or ""), auth["token"]
+    expected = expected_user.user_in_extension(values.get(expected_user.EXTENSION, ""))
+    return FirstMessage(saslname_decoded(match["authzid"] or ""), auth["token"], expected)

@@ -75,7 +75,7 @@ def test_a_token_in_a_file_is_read_again(tmp_path: Path) -> None:
         path.write_text(f"h.{claims}.s\n")
         assert access_token(settings) == AccessToken(f"h.{claims}.s", end)
     librdkafkas = Connection.build("host:1", "", overrides=settings)._settings({})["oauth_cb"]
-    assert librdkafkas("") == (f"h.{claims}.s", end)
+    assert librdkafkas("")[:2] == (f"h.{claims}.s", end)
 
 
 def test_only_client_credential_settings_are_supported_and_tokens_are_hidden() -> None:

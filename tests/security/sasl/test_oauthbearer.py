@@ -31,6 +31,7 @@ def test_the_example_of_the_rfc_is_parsed() -> None:
     assert parse_first(b"n,a=user@example.com,\x01" + extensions + auth + b"\x01") == (
         "user@example.com",
         "vF9dft4qmTc2Nvb3RlckBhbHR==",
+        "",
     )
 
 

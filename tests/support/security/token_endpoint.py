@@ -20,6 +20,7 @@ class Provider:
                 provider.asked.append((self.headers["Authorization"], form))
                 self.send_response(provider.status)
                 self.send_header("Location", "/elsewhere")
+                self.send_header("Content-Type", "application/json")
                 self.send_header("Content-Length", str(len(provider.answer)))
                 self.end_headers()
                 self.wfile.write(provider.answer)

@@ -1,6 +1,7 @@
 """SaslAuthenticate v0-2: carries one message of a SASL exchange. v1: the session lifetime (KIP-368).
 
-A failure is reported after `connection.failed.authentication.delay.ms`, then the connection closes.
+A failure is reported after `connection.failed.authentication.delay.ms`, then the connection closes. Unlike in
+Kafka, the message of a successful OAUTHBEARER login names the user.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ def sasl_authenticate(
         if isinstance(outcome, AuthenticationFailed):
             _refuse_later(ctx, authentication, str(outcome), pending)
         else:
-            pending.complete(SaslAuthenticateResponse(ErrorCode.NONE, "", *outcome))
+            pending.complete(SaslAuthenticateResponse(ErrorCode.NONE, authentication.success_message, *outcome))
 
     if isinstance(outcome, Pending):
         pending.on_abandoned = outcome.abandon

@@ -120,8 +120,26 @@ def test_an_access_token_is_requested_again_when_it_has_expired(source, target: 
         provider.status = 200
         provider.answer = b'{"access_token": "o.l.d", "expires_in": 0}'
         wait_for_problem(target, "invalid_token")
-        provider.answer = json.dumps({"access_token": token(claims(int(time.time())))}).encode()
+        provider.answer = json.dumps({"access_token": token(claims(int(time.time()), sub="mirror"))}).encode()
         assert_copied(target)
+    finally:
+        provider.server.shutdown()
+        provider.server.server_close()
+
+
+def test_a_renewed_token_must_be_for_the_same_user(source, target: ThreadedBroker) -> None:
+    def answer(user: str) -> bytes:
+        now_s = int(time.time())
+        return json.dumps({"access_token": token(claims(now_s, sub=user, exp=now_s + 2)), "expires_in": 0}).encode()
+
+    provider = Provider()
+    provider.answer = answer("mirror")
+    threading.Thread(target=provider.server.serve_forever, args=(0.01,), daemon=True).start()
+    try:
+        start_mirror(target.bootstrap, "", from_config(target, source.sasl | provider.settings(scope="renewed")))
+        assert_copied(target)
+        provider.answer = answer("other")
+        wait_for_problem(target, "the access token is for another user: 'other' instead of 'mirror'")
     finally:
         provider.server.shutdown()
         provider.server.server_close()

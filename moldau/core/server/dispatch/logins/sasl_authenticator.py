@@ -31,6 +31,7 @@ from moldau.core.server.dispatch.logins.deleted_tenants import leftover_problem
 from moldau.core.server.dispatch.services import ClientIdentity
 from moldau.security.errors import AuthenticationFailed, IllegalSaslState
 from moldau.security.sasl.authenticator import SaslResult, SaslServer, SaslServerAuthenticator, SaslState
+from moldau.security.sasl.expected_user import announcement
 from moldau.security.sasl.oauthbearer import MECHANISM as OAUTHBEARER
 from moldau.security.sasl.oauthbearer import OAuthBearerSaslServer
 from moldau.security.sasl.plain import PlainSaslServer
@@ -104,6 +105,12 @@ class SaslAuthenticator:
     def authenticated(self) -> bool:
         """Whether the client has authenticated. Stays true after the session expires."""
         return self.dialogue.user is not None
+
+    @property
+    def success_message(self) -> str:
+        """The message of a successful SASL step. It tells a client with an access token its user name."""
+        is_done = self.dialogue.state is SaslState.DONE and self.dialogue.mechanism == OAUTHBEARER
+        return announcement(self.dialogue.user or "") if is_done else ""
 
     @property
     def delay_ms(self) -> int:
