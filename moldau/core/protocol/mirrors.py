@@ -21,6 +21,7 @@ SOURCE_TENANTS = "status.tenants"
 # is this prefix plus the topic's id.
 AWAITS_TENANT = "status.awaits.tenant."
 LOGIN = "login"
+PROTECTS_TENANTS = "status.protects.tenants"
 SCHEMAS_TOPIC = "_schemas"
 SELECTS_SCHEMAS = "status.schemas.selected"
 SUBJECT_NAMES = "status.schemas.names"  # the only status that a broker sets, for which it needs CLUSTER_ACTION
@@ -149,6 +150,9 @@ class MirrorConfig:
         "complete.digest", "", internal=True, doc="A hash of the end offsets at which a promotion saw a complete copy."
     )
     created_ms: int = option("status.created.ms", 0, internal=True, doc="When the mirror was created.")
+    protects_tenants: bool = option(
+        PROTECTS_TENANTS, False, internal=True, doc="Whether grants that would reach local tenants are left out."
+    )
     cluster_id: str = option("status.cluster.id", "", internal=True, doc="The source's id at the first contact.")
     source_tenants: tuple[str, ...] = option(SOURCE_TENANTS, (), internal=True, doc="The source's tenants.")
     schemas_ids: tuple[str, ...] = option(SCHEMAS_IDS, (), internal=True, doc="NAME:ID of each tenant in `_schemas`.")

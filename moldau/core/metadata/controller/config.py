@@ -1,4 +1,4 @@
-"""Configuration of the active controller: broker sessions and automatic leader elections."""
+"""Configuration of the active controller: broker sessions, automatic leader elections and new mirrors."""
 
 from __future__ import annotations
 
@@ -29,6 +29,12 @@ class ControllerConfig:
         at_least=0,
         doc="If all eligible replicas of a partition have crashed, the replica with the longest log becomes leader. "
         "This is how long to wait for replicas that are still down. 0: compare only the running replicas.",
+    )
+    mirrors_protect_tenants: bool = option(
+        "moldau.mirror.protect.local.tenants",
+        False,
+        doc="Whether new mirrors leave out the source's grants on the cluster, on all groups and on all transactional "
+        "ids, while this cluster has tenants that the source lacks. Existing mirrors do not change.",
     )
     rebalances_leaders: bool = option(
         "auto.leader.rebalance.enable",

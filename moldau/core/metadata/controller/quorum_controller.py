@@ -309,8 +309,14 @@ class QuorumController:
         if any(alteration.resource_type == MIRROR_RESOURCE for alteration in alterations):
             if len(alterations) > 1:
                 return completed(Refusal(ErrorCode.INVALID_REQUEST, "Each mirror needs a separate request."))
-            encrypt = self.settings.encrypt_login
-            decision = combine([alter_mirror(self.latest, alterations[0], self._clock.wall_ms(), encrypt)])
+            outcome = alter_mirror(
+                self.latest,
+                alterations[0],
+                self._clock.wall_ms(),
+                self.settings.encrypt_login,
+                protects_tenants=self.settings.config.mirrors_protect_tenants,
+            )
+            decision = combine([outcome])
         elif not any(of_tenants):
             config = dead_letter_config(self.settings.node_settings(self.latest))
             dead_letters = DeadLetterPolicy(self.latest, self.settings.topics, config, voters)

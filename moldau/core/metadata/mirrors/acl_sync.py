@@ -176,7 +176,12 @@ class AclSync:
             or any(covers_tenant(tenant, acl) for tenant in self._unrelated.values())
         ]
         broad = {acl for acl in grants if acl.name == ANY_NAME or acl.resource == AclResourceType.CLUSTER}
-        self._note("these ACLs also apply to local tenants, which --tenant avoids", broad.difference(reaching))
+        broad.difference_update(reaching)
+        if self._config.protects_tenants:
+            text = f"these ACLs are not copied, because they would reach local tenants; if a user needs one, {_ADD}"
+            acls = self._without(acls, broad, text)
+        else:
+            self._note("these ACLs also apply to local tenants, which --tenant avoids", broad)
         text = "these ACLs would reach a local tenant, so they are copied only for mirrored topics"
         return self._without(acls, reaching, text) + self._on_mirrored_topics(reaching)
 

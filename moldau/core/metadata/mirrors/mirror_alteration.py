@@ -33,6 +33,7 @@ from moldau.core.protocol.mirrors import (
     PROMOTED,
     PROMOTED_TOPIC,
     PROMOTING,
+    PROTECTS_TENANTS,
     STOPPING,
     SUBJECT_NAMES,
     MirrorConfig,
@@ -52,9 +53,17 @@ def unknown_mirror(name: str) -> Refusal:
 
 
 def alter_mirror(
-    image: MetadataImage, alteration: ConfigAlteration, wall_ms: int, encrypt: EncryptLogin | None = None
+    image: MetadataImage,
+    alteration: ConfigAlteration,
+    wall_ms: int,
+    encrypt: EncryptLogin | None = None,
+    *,
+    protects_tenants: bool = False,
 ) -> list[MetadataRecord] | Refusal:
-    """Return the records that apply a change to one mirror, or an error."""
+    """Return the records that apply a change to one mirror, or an error.
+
+    `protects_tenants` is stored when a mirror is created, so that a later change of the node's setting revokes no ACL.
+    """
     name = alteration.name
     before = image.config(MIRROR_RESOURCE, name)
     after = apply_alteration(before, alteration, {})
@@ -67,6 +76,8 @@ def alter_mirror(
         if refusal := _creation_problem(image, name):
             return refusal
         after["status.created.ms"] = str(wall_ms)
+        if protects_tenants:
+            after[PROTECTS_TENANTS] = "true"
     elif not before:
         return unknown_mirror(name)
     elif "state" not in after:

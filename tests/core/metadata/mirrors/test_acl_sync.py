@@ -2,14 +2,24 @@
 
 import pytest
 
-from moldau.core.metadata.image.metadata_image import ResourceType
+from moldau.core.metadata.configs.config_alteration import AlterConfigOp, ConfigAlteration, ConfigChange
+from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
 from moldau.core.metadata.mirrors.acl_sync import AclSync
+from moldau.core.metadata.mirrors.mirror_alteration import alter_mirror
 from moldau.core.metadata.mirrors.name_acls import missing_grant_notes
 from moldau.core.metadata.topics.topic_creation import NewTopic
-from moldau.core.protocol.mirrors import MIRROR, MIRROR_RESOURCE, PROMOTED_TOPIC, SUBJECT_NAMES, MirrorConfig
+from moldau.core.protocol.mirrors import (
+    MIRROR,
+    MIRROR_RESOURCE,
+    PROMOTED_TOPIC,
+    SUBJECT_NAMES,
+    MirrorConfig,
+    mirror_config,
+)
 from moldau.core.protocol.stored.metadata import AccessControlEntryRecord, ConfigRecord
 from moldau.security.acl_text import format_acl, parse
 from moldau.security.roles import role_acls
+from moldau.security.tenants.tenant import Tenant
 from tests.support.metadata.images import replayed, with_topics
 
 CONSUMED = {"t.red-billing": {"t.red-orders"}, "t.blue-billing": {"t.blue-orders"}}
@@ -64,6 +74,31 @@ def test_a_tenant_gets_the_acls_that_it_needs_and_none_of_another_team(own, fore
     image = synced(mirrored("t.red-orders"), MirrorConfig(tenant="t", topics="red-.*"), f"{own}{BLUE}{foreign}")
     assert "blue" not in str(list(image.acls.values()))
     assert len(image.acls) == len(parse(own))
+
+
+@pytest.mark.parametrize(
+    ("protects", "local_tenants", "are_copied"), [(True, ["hr"], False), (True, [], True), (False, ["hr"], True)]
+)
+def test_a_protecting_mirror_leaves_out_grants_that_reach_local_tenants(protects, local_tenants, are_copied):
+    narrow = parse(RED + "deny User:eve read on group *")
+    broad = parse("allow User:ops alter on cluster kafka-cluster\nallow User:ops read on group *")
+    unrelated = {name: Tenant(name=name) for name in local_tenants}
+    sync = AclSync(mirrored("red-orders"), "old", MirrorConfig(protects_tenants=protects), unrelated, CONSUMED)
+    _, added, _ = sync.steps([*narrow, *broad], lambda _: False, allows_everyone=False)
+    assert set(replayed(mirrored(), added).acls.values()) == {*narrow, *(broad if are_copied else ())}
+    assert ("not copied, because they would reach local tenants" in str(sync.notes)) is not are_copied
+
+
+@pytest.mark.parametrize("at_creation", [False, True])
+def test_a_mirror_keeps_the_protection_that_it_was_created_with(at_creation):
+    def altered(image, settings, protects):
+        changes = [ConfigChange(key, AlterConfigOp.SET, value) for key, value in settings.items()]
+        alteration = ConfigAlteration(MIRROR_RESOURCE, "old", changes)
+        return replayed(image, alter_mirror(image, alteration, 1, protects_tenants=protects))
+
+    image = altered(MetadataImage(), {"state": "mirroring", "bootstrap.servers": "old:9092"}, at_creation)
+    image = altered(image, {"topics": "red-.*"}, not at_creation)
+    assert mirror_config(image.config(MIRROR_RESOURCE, "old")).protects_tenants is at_creation
 
 
 def test_a_shared_users_role_shows_no_topic_of_another_team():

@@ -212,11 +212,11 @@ def test_an_open_cluster_copies_a_tenants_topics_only_once_the_tenant_exists(sit
 
 
 def test_a_local_tenant_gets_no_topics_and_no_readers_from_a_source_that_lacks_it(site):
-    old, new = site(), site()
+    old, new = site(), site({"moldau.mirror.protect.local.tenants": "true"})
     new.add_tenant("sales")
     for name in ("orders", "sales.secret"):
         Admin(old.root).create_unless_exists(name, partitions=1, replication_factor=1, configs={})
-    rights = "ann read on topic *", "bo read on topic sales.own", "sales/eve alter on cluster"
+    rights = "ann read on topic *", "bo read on topic sales.own", "sales/eve alter on cluster", "cy alter on cluster"
     create_acls(old.root, parse("\n".join(f"allow User:{right}" for right in rights)))
     start_mirror(new.root, old.server.bootstrap)
     wait_until(lambda: acls(new.root), "the ACLs are copied")
