@@ -173,7 +173,7 @@ class FieldEdits:
             reason = f"{rows} may lack the field {needed}"
             loss = f"{rows} get the default of {needed} instead of their own value"
             if self._current.stages[step.label].unread is not None:
-                loss = f"{rows} have NULL in {needed} until they change, or until a snapshot reads them again"
+                loss += ", so they have NULL until they change or a snapshot reads them again"
             loss += "" if step.is_table else ", or fail if there is no default"
             return Difference(Severity.MEANING, reason, loss).including(difference)
         if difference not in (None, MIXED) or not step.is_table:

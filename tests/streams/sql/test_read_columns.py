@@ -108,10 +108,10 @@ def test_rows_from_before_the_columns_were_declared_are_read_again():
 def test_without_the_old_records_a_new_column_is_null_only_by_consent(caplog):
     driver = started()
     with expired(driver.now_ms, ["orders"]):
-        with pytest.raises(StateMismatch, match=r"orders-0 no longer holds.*--keep-state.*have NULL in country"):
+        with pytest.raises(StateMismatch, match=r"orders-0 no longer holds.*--keep-state.*of country.*have NULL"):
             driver.restart(program(REVENUE + COUNTRIES), rebuild=True)
         driver.restart(program(REVENUE + COUNTRIES), keep_state=True)
-    assert "its stored rows have NULL in country" in caplog.text
+    assert "the default of country instead of their own value, so they have NULL" in caplog.text
     write(driver, 3, "DE")
     assert rows(driver) == {(None, 2), ("DE", 1)}
 
