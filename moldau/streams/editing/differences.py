@@ -71,6 +71,11 @@ _OLD_CLOCK_QUERY = (
 _WRONG_RETRACTIONS = "it keeps its rows, and becomes wrong if its upstream steps now give different results"
 _OUTDATED = Difference(Severity.UNUSABLE, "the stored results of an upstream function are outdated")
 _REPLACED = Difference(Severity.UNUSABLE, "it was computed from another table than the one it now reads")
+_MOVED = Difference(
+    Severity.MEANING,
+    "its rows were computed from other topics",
+    "those rows stay, unless a new row has the same key",
+)
 _TORN = Difference(
     Severity.MEANING,
     "a forced promotion may have lost some of its records",
@@ -567,8 +572,12 @@ class Comparison:
             return Difference(Severity.MEANING, "it is new, and would miss the records already read", loss)
         if old == new and topic in self.recreated_outputs:
             return RECREATED
-        if old == new or not self.has_read(self.graph.table_sinks(topic)):
+        if old == new:
             return None
+        if not self.has_read(self.graph.table_sinks(topic)):
+            # The table's inputs are all new, so nothing would ever delete the rows of its earlier inputs.
+            is_moved = old and new and topic in self.graph.plan.created_outputs
+            return _MOVED if is_moved and self._consumed and any(self._storage.extent(topic).partitions) else None
         if old is None:
             loss = "it gets a row only when that row changes"
             return Difference(Severity.MEANING, "it is new, and would miss the existing rows of its table", loss)

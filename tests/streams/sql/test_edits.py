@@ -82,6 +82,19 @@ def test_a_new_view_finds_the_versions_of_a_table_that_was_not_read_before(key):
     assert [record.json()["t"] for record in driver.read("v")] == [10, 20]
 
 
+def test_a_view_that_moves_to_an_unread_table_loses_its_old_rows():
+    script = """CREATE TABLE a (id TEXT PRIMARY KEY); CREATE TABLE b (id TEXT PRIMARY KEY);
+        CREATE MATERIALIZED VIEW v AS FROM {}"""
+    driver = TestDriver(app_of(script.format("a")))
+    for table in "a", "b":
+        driver.send(table, {"id": table}, key=table)
+    with pytest.raises(StateMismatch, match="output 'v': its rows were computed from other topics"):
+        driver.restart(app_of(script.format("b")))
+    driver.restart(app_of(script.format("b")), rebuild=True)
+    driver.run()
+    assert current_rows(driver.read("v")) == ['{"id":"b"}']
+
+
 @pytest.mark.parametrize(("old", "new"), [("false", "true"), ("true", "false")])
 def test_a_topic_cannot_have_both_appended_and_updated_rows(old, new):
     script = SCRIPT + "CREATE MATERIALIZED VIEW v WITH (updating = {}, topic = '{}') AS SELECT price FROM bids"
