@@ -109,6 +109,7 @@ def ways(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Way]]:
         "listeners": ",".join(f"{name}://127.0.0.1:0" for name in dict.fromkeys(LISTENERS.values())),
         "listener.name.ssl.ssl.client.auth": "required",
         "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-512,OAUTHBEARER",
+        "moldau.oauthbearer.password.users.allowed": "true",  # alice logs in with every mechanism
         "sasl.oauthbearer.expected.audience": AUDIENCE,
         "sasl.oauthbearer.expected.issuer": ISSUER,
         JWKS_URL_KEY: (directory / "keys.json").as_uri(),
