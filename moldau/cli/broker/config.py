@@ -92,7 +92,7 @@ def validate(**sources: Any) -> int:
         return Exit.CHECK_FAILED
     for warning in (*settings.warnings, *notes):
         message(f"warning: {warning}")
-    message(f"valid: {len(settings.sources)} settings")
+    message(f"valid: {len(settings.sources.keys() & settings.explicit.keys())} settings")
     return Exit.OK
 
 

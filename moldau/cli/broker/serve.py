@@ -66,7 +66,8 @@ def serve(
     It prints a line with the word `ready` to standard error when it accepts connections.
 
     Settings have Kafka's names. In order of precedence they come from: -X and the other options, MOLDAU_... variables,
-    KAFKA_... variables (as in Kafka's container image), and the files of -c.
+    KAFKA_... variables (as in Kafka's container image), the files of -c, and the set that `defaults` or
+    MOLDAU_DEFAULTS names.
 
     After a clean shutdown the exit code is 0. The path of --data-dir cannot contain a comma; for several directories,
     set log.dirs.
@@ -126,9 +127,9 @@ def _serve_joined(bootstrap: str, profile: str | None, command_config: str | Non
     from moldau.core.server.cluster.join_state import NodeIdTaken
     from moldau.core.server.process import runner
 
-    explicit = _merge_sources(**options)
+    own = _merge_sources(**options)
     connection = join_connection(bootstrap, profile, command_config)
-    node = JoiningNode(connection, explicit.values, partial(_warn, explicit), partial(_inform, explicit))
+    node = JoiningNode(connection, own.explicit, partial(_warn, own), partial(_inform, own))
     environment = dict(os.environ)
     while True:
         settings = load_settings(**options, derived=node.settings())
@@ -138,7 +139,7 @@ def _serve_joined(bootstrap: str, profile: str | None, command_config: str | Non
         try:
             return runner.serve(settings.values)
         except NodeIdTaken as error:
-            if "node.id" in explicit.values:
+            if "node.id" in own.values:
                 raise
             _warn(settings, f"{error}: choosing another one")
             node.give_up_id(int(settings.values["node.id"]))
@@ -172,7 +173,7 @@ def stored_join_settings(profile: str | None, command_config: str | None, **sour
     from moldau.core.base.files import OsFiles
     from moldau.core.server.cluster.join_state import read_joined
 
-    explicit = _merge_sources(**sources).values
+    explicit = _merge_sources(**sources).explicit
     directory = explicit.get("metadata.log.dir") or explicit["log.dirs"].split(",")[0].strip()
     state = read_joined(OsFiles(), directory)
     return {} if state is None else joined_settings(state, explicit, join_connection("", profile, command_config))

@@ -95,14 +95,13 @@ def _choices(file: PlatformFile, section: PartSection) -> Iterator[tuple[str, _C
 def _broker(section: Mapping[str, str]) -> _Choices:
     """Return a broker's choices from its section, its config files and its variables."""
     from moldau.core.config.node_config import options
-    from moldau.core.config.sources import SET_SOURCE, RawSetting, load
+    from moldau.core.config.sources import RawSetting, load
 
     flags = {key: RawSetting(text, key) for key, text in section.items() if key not in _NOT_BROKER_SETTINGS}
     files = split_list(section.get("config", ""))
     environment = {name: text for name, text in os.environ.items() if name != VARIABLE}
     settings = load(options(), flags=flags, environment=environment, files=files, mode={}, offline=True)
-    given = [key for key, source in settings.sources.items() if source != SET_SOURCE]
-    return _Choices([Part.BROKER], settings.values.get(SETTING), given)
+    return _Choices([Part.BROKER], settings.values.get(SETTING), settings.explicit)
 
 
 def _program(section: Mapping[str, str]) -> _Choices:

@@ -30,7 +30,7 @@ from moldau.core.config import environment as config_environment
 from moldau.core.config import jaas_file, kafka_keys
 from moldau.core.config.sasl_config import listener_options
 
-SET_SOURCE = "the set of defaults"
+_SET_SOURCE = "the set of defaults"
 
 
 class RawSetting(NamedTuple):
@@ -51,6 +51,11 @@ class LoadedSettings:
     values: dict[str, str]
     warnings: list[str] = field(default_factory=list)
     sources: dict[str, str] = field(default_factory=dict)
+
+    @property
+    def explicit(self) -> dict[str, str]:
+        """The values without those that the set of defaults has supplied."""
+        return {key: text for key, text in self.values.items() if self.sources.get(key) != _SET_SOURCE}
 
 
 def load(
@@ -120,7 +125,7 @@ def _add_defaults(settings: LoadedSettings, environment: Mapping[str, str]) -> N
     settings.sources.setdefault(defaults.SETTING, f"variable {defaults.VARIABLE}")
     supplied = defaults.supplied_settings(chosen, defaults.Part.BROKER, settings.values)
     settings.values.update(supplied)
-    settings.sources.update(dict.fromkeys(supplied, SET_SOURCE))
+    settings.sources.update(dict.fromkeys(supplied, _SET_SOURCE))
 
 
 def read_file(path: str) -> dict[str, str]:

@@ -24,7 +24,7 @@ def started(monkeypatch: pytest.MonkeyPatch) -> list[Mapping[str, str]]:
         return 0
 
     monkeypatch.setattr(server, "serve", serve)
-    for name in ("MOLDAU_DATA_DIR", "MOLDAU_TEST_BROKER", "MOLDAU_PROVE"):
+    for name in ("MOLDAU_DATA_DIR", "MOLDAU_DEFAULTS", "MOLDAU_TEST_BROKER", "MOLDAU_PROVE"):
         monkeypatch.delenv(name, raising=False)
     return found
 

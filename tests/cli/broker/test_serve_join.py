@@ -185,6 +185,7 @@ def test_a_brokers_dynamic_config_stops_a_join_until_it_is_the_default(tmp_path:
         assert "log.retention.ms" not in shared_after("--default", "--set", "log.retention.ms=-1")
 
 
+@pytest.mark.old_defaults
 def test_the_security_settings_of_a_listener_are_taken_over_without_their_secrets(tmp_path: Path) -> None:
     visible = {
         "listener.name.tls.ssl.principal.mapping.rules": "RULE:^CN=(.*),OU=prod$/$1/",
@@ -197,6 +198,17 @@ def test_the_security_settings_of_a_listener_are_taken_over_without_their_secret
         connection = Connection.build(f"127.0.0.1:{broker.port}", "")
         security = serve_join.security_of_cluster(connection, nodes(connection))
     assert (security.settings, security.secrets) == (visible, needed)
+
+
+def test_the_clusters_settings_win_over_a_joining_nodes_set_of_defaults(tmp_path, monkeypatch, capsys):
+    started = []
+    monkeypatch.setattr(runner, "serve", lambda settings: started.append(settings) or 0)
+    with InProcessBroker(tmp_path / "first", {"default.replication.factor": "2"}) as broker:
+        flags = ["--data-dir", str(tmp_path / "second"), "--listener", f"127.0.0.1:{free_port()}", "-X", "defaults=0.7"]
+        monkeypatch.setattr(serve_join, "nodes", lambda _: replace(KNOWN, brokers={1: ("127.0.0.1", broker.port)}))
+        assert run(["serve", "--join", f"127.0.0.1:{broker.port}", *flags]) == 0
+    assert started[0]["default.replication.factor"] == "2"
+    assert "override the cluster's" not in capsys.readouterr().err
 
 
 def test_a_broker_that_finds_no_controller_names_the_setting_with_their_addresses(tmp_path: Path) -> None:
