@@ -12,7 +12,7 @@ from tests.conformance.recorded import Recordings
 from tests.conformance.running import Told
 from tests.conformance.suite import load_scenarios, run, selected
 
-pytestmark = pytest.mark.essential
+pytestmark = [pytest.mark.essential, pytest.mark.old_defaults]  # later sets differ from Kafka's defaults on purpose
 
 SCENARIOS = load_scenarios()
 

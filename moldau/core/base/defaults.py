@@ -93,6 +93,16 @@ NEW_DEFAULTS = (
     ),
     NewDefault(
         since="0.7",
+        part=Part.BROKER,
+        key="moldau.mirror.protect.local.tenants",
+        old="false",
+        new="true",
+        why="A new mirror does not copy grants on the whole cluster if they would reach this cluster's own tenants.",
+        existing="Existing mirrors copy what they did. A new mirror's status lists the grants that it leaves out.",
+        needs=("authorizer.class.name",),
+    ),
+    NewDefault(
+        since="0.7",
         part=Part.SQL_PORT,
         key="dialect",
         old="duckdb",
@@ -159,7 +169,15 @@ def supplied_settings(name: str, part: str, given: Collection[str] = ()) -> dict
     return {row.key: row.new for row in rows_of(name, part, given)}
 
 
+def choice_of(key: str) -> str:
+    """Return the line of a platform file that chooses the first set with a new default for the setting `key`."""
+    return f'{SETTING} = "{_row(key).since}"'
+
+
 def new_default_advice(key: str) -> str:
-    """Return the words with which a warning names the set that changes a setting's old default."""
-    row = next(row for row in NEW_DEFAULTS if row.key == key)
-    return f'The set {SETTING} = "{row.since}" avoids this, with {row.key}={row.new}'
+    """Return the sentence with which a warning names the set that changes a setting's old default."""
+    return f"The set {choice_of(key)} avoids this, with {key}={_row(key).new}"
+
+
+def _row(key: str) -> NewDefault:
+    return next(row for row in NEW_DEFAULTS if row.key == key)

@@ -26,7 +26,7 @@ PROJECT = """
 [broker]
 "listener.name.sso.oauthbearer.sasl.oauthbearer.jwks.endpoint.url" = "file:///keys.json"
 "moldau.oauthbearer.tenant.claim.name" = "team"
-"sasl.enabled.mechanisms" = "OAUTHBEARER"
+"authorizer.class.name" = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 [sql]
 [connect]
 [connectors."lake.eu"]

@@ -121,7 +121,7 @@ def test_headers_pass_through_steps_and_joins_and_reach_dead_letters() -> None:
     driver.put("in", Order("a", 1))
     driver.send("in", Order("a", 2), headers=[*TENANT, ("__value_schema_id", b"1")])
     assert [list(each.headers) for each in driver.read("out")] == [[], TENANT]
-    assert [(each.headers[:3], len(each.headers)) for each in driver.read("dead")] == [(TENANT, 8), (TENANT, 9)]
+    assert [(each.headers[:3], len(each.headers)) for each in driver.read("dead")] == [(TENANT, 9), (TENANT, 10)]
 
 
 def test_a_function_sets_all_four_parts_of_a_record() -> None:

@@ -85,6 +85,7 @@ def test_the_work_for_many_broken_values_is_linear() -> None:
     assert worked(1600) < 3 * worked(800)
 
 
+@pytest.mark.old_defaults
 def test_dead_letters_keep_the_record_and_the_reason() -> None:
     app = App("test")
     app.stream("rows", value=Row, dead_letters="broken-rows").to("results")

@@ -12,6 +12,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 
+from moldau.core.base.defaults import choice_of
 from moldau.core.base.errors import some_of
 from moldau.core.base.ids import UUID_SIZE
 from moldau.core.metadata.decision import MetadataRecord
@@ -181,7 +182,8 @@ class AclSync:
             text = f"these ACLs are not copied, because they would reach local tenants; if a user needs one, {_ADD}"
             acls = self._without(acls, broad, text)
         else:
-            self._note("these ACLs also apply to local tenants, which --tenant avoids", broad)
+            new_mirror = f"a new mirror with {choice_of('moldau.mirror.protect.local.tenants')}"
+            self._note(f"these ACLs also apply to local tenants, which --tenant or {new_mirror} avoids", broad)
         text = "these ACLs would reach a local tenant, so they are copied only for mirrored topics"
         return self._without(acls, reaching, text) + self._on_mirrored_topics(reaching)
 
