@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 from moldau.client.errors import InvalidAddress, NotListening
 from moldau.client.net.known_brokers import KnownBrokers
 from moldau.client.net.tls_files import follow_inline_pem, with_current_pem
-from moldau.client.net.token_user import TokenUsers, declaring_user, token_user
+from moldau.client.net.token_tenant import TokenTenants, declaring_tenant, token_tenant
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.core.base.properties import decode_properties, parse_properties
 from moldau.security.sasl.jaas import jaas_options
@@ -111,7 +111,7 @@ class Connection:
 
     `settings` use librdkafka's names and include `bootstrap.servers`. If no bootstrap server responds, the connection
     falls back to other brokers that it has seen. Copies of a connection share that list of brokers. They also share
-    `token_users`, so that no renewed access token logs one of them in as another user.
+    `token_tenants`, so that no renewed access token moves one of them to another tenant.
 
     If `idle_links` is set, the blocking connections of `open_link` are kept there and reused.
     """
@@ -121,10 +121,10 @@ class Connection:
     timeout_s: float = 10.0
     known: KnownBrokers = field(default_factory=KnownBrokers, compare=False, repr=False)
     idle_links: IdleLinks | None = field(default=None, compare=False, repr=False)
-    token_users: TokenUsers = field(default_factory=TokenUsers, compare=False, repr=False)
+    token_tenants: TokenTenants = field(default_factory=TokenTenants, compare=False, repr=False)
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "settings", self.token_users.attach(self.settings, self.known))
+        object.__setattr__(self, "settings", self.token_tenants.attach(self.settings, self.known))
 
     @classmethod
     def build(
@@ -320,19 +320,19 @@ class Connection:
         return settings
 
     def _token_settings(self, error_callback: Callable[[Any], None] | None) -> dict[str, Any]:
-        """Return the settings that give librdkafka its access tokens, and keep it logged in as the same user.
+        """Return the settings that give librdkafka its access tokens, and keep it in the same tenant.
 
         A fixed or file-based access token is passed through a callback, because librdkafka accepts it in no other way.
         """
         from moldau.client.oidc.saved_login import current_token
         from moldau.core.net.access_token import is_token_file
 
-        user = token_user(self.settings)
-        settings: dict[str, Any] = {"error_cb": user.error_callback(error_callback)}
+        tenant = token_tenant(self.settings)
+        settings: dict[str, Any] = {"error_cb": tenant.error_callback(error_callback)}
         if self.settings.get("sasl.password") or is_token_file(self.settings):
             # The third value is a principal, which librdkafka only displays.
-            return settings | {"oauth_cb": lambda _: (*current_token(self.settings), user.name, user.extensions())}
-        return settings | declaring_user(self.settings)
+            return settings | {"oauth_cb": lambda _: (*current_token(self.settings), "", tenant.extensions())}
+        return settings | declaring_tenant(self.settings)
 
 
 def properties_text(path: str | None) -> str:

@@ -70,8 +70,8 @@ class LoginEnded(SignOnFailed):
     """The tokens of `moldau login` are missing, or can no longer be refreshed."""
 
 
-class UserChanged(LoginFailed):
-    """A renewed access token is for another user or tenant than the one with which the client started."""
+class TenantChanged(LoginFailed):
+    """A renewed access token is for another tenant than the one with which the client started."""
 
 
 class Unreachable(MoldauError):

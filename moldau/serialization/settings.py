@@ -23,7 +23,7 @@ from typing import Any, Final, Self
 from moldau.client.net.credentials import checked_token, takes_login
 from moldau.client.net.http_client import cluster_cas, load_trust, parse_base_url, trust_files
 from moldau.client.net.tls_files import CA_SETTINGS
-from moldau.client.net.token_user import with_user_of
+from moldau.client.net.token_tenant import with_tenant_of
 from moldau.core.base import options
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import INT_MAX, option
@@ -185,7 +185,7 @@ class SerializerSettings:
         with_login = not parsed.urls or parsed._asks_to_inherit
         client_settings = client_settings or {}
         inherited = {key: _text(value) for key, value in client_settings.items() if with_login or key in CA_SETTINGS}
-        changes["inherited"] = with_user_of(client_settings, inherited)
+        changes["inherited"] = with_tenant_of(client_settings, inherited)
         if parsed.user_info and "basic.auth.credentials.source" not in texts:
             changes["credentials_source"] = "USER_INFO"
         parsed = dataclasses.replace(parsed, **changes)

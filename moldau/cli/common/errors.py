@@ -25,10 +25,10 @@ from moldau.client.errors import (
     ReadStalled,
     ServerUnresponsive,
     SignOnFailed,
+    TenantChanged,
     TimeSearchFailed,
     TlsFailed,
     Unreachable,
-    UserChanged,
     kafka_error,
 )
 from moldau.core.base.errors import ConfigError, ErrorCode, InvariantBroken, KafkaError, MoldauError
@@ -95,7 +95,7 @@ _HINT_FREE_SPACE = "free space on that disk, or delete topics and shorten their 
 _HINT_CREDENTIALS = (
     "check sasl.mechanism, sasl.username and sasl.password: in the file of --command-config, a profile, or -X"
 )
-_HINT_USER_CHANGED = "restore the earlier login and start again; with the new login, a start uses that user's tenant"
+_HINT_TENANT_CHANGED = "restore the earlier login and start again; with the new login, a start uses the other tenant"
 _HINT_ACLS = (
     "an administrator can grant access with `moldau acl create` and check it with `moldau acl explain`; "
     "--command-config FILE selects other credentials"
@@ -130,7 +130,7 @@ _BY_CLASS: dict[type[Exception], tuple[Exit, str | None]] = {
     LoginEnded: (Exit.DENIED, "`moldau login` logs you in again"),
     ProviderUnavailable: (Exit.TIMEOUT, None),
     SignOnFailed: (Exit.DENIED, None),
-    UserChanged: (Exit.DENIED, _HINT_USER_CHANGED),
+    TenantChanged: (Exit.DENIED, _HINT_TENANT_CHANGED),
     LoginFailed: (Exit.DENIED, _HINT_CREDENTIALS),
     LogDirUnwritable: (Exit.ERROR, _HINT_FREE_SPACE),
     ConfigError: (Exit.USAGE, None),

@@ -20,7 +20,7 @@ from moldau.cli.common.errors import CliError, Exit, describe_error
 from moldau.cli.common.options import deferred_connection_options
 from moldau.cli.common.output import message
 from moldau.cli.common.part_log import start_part_log
-from moldau.cli.common.user_change import end_on_user_change
+from moldau.cli.common.tenant_change import end_on_tenant_change
 from moldau.cli.services.connect_new import new
 from moldau.cli.services.connect_preview import preview, validated_connectors, worker_connection
 from moldau.cli.services.connect_verify import verify
@@ -89,7 +89,7 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
     validated_connectors(configs.connectors, settings)
     set_up_logging()
     connection = worker_connection(settings, connection)
-    end_on_user_change(connection)
+    end_on_tenant_change(connection)
     if settings.config_topic and not once:
         from moldau.connect.cluster.admission import reason_to_stay_alone
 

@@ -17,7 +17,7 @@ from moldau.cli.common.options import connection_options, option_group, output_o
 from moldau.cli.common.output import emit_rows, message
 from moldau.cli.common.part_log import start_part_log
 from moldau.cli.common.signals import run_until_signal
-from moldau.cli.common.user_change import end_on_user_change
+from moldau.cli.common.tenant_change import end_on_tenant_change
 from moldau.cli.services.eventstore_subscriptions import find_store
 from moldau.cli.services.listener_options import listener_options
 from moldau.cli.services.user_objects import find_object
@@ -92,7 +92,7 @@ def project(
     for events in stores:
         events.tracer = tracer
     runner = _ProjectionRunner(view, stores, database, status, modes, rebuild_if_lost, _ProgressPrinter())
-    end_on_user_change(connection)
+    end_on_tenant_change(connection)
     with ExitStack() as stack:
         if tracer is not None:
             stack.callback(tracer.close)

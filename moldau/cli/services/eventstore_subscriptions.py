@@ -16,7 +16,7 @@ from moldau.cli.common.output import emit_rows, message
 from moldau.cli.common.part_log import start_part_log
 from moldau.cli.common.platform_defaults import is_same_cluster, platform_use
 from moldau.cli.common.signals import run_until_signal
-from moldau.cli.common.user_change import end_on_user_change
+from moldau.cli.common.tenant_change import end_on_tenant_change
 from moldau.cli.services.listener_options import listener_options
 from moldau.cli.services.user_objects import find_object
 from moldau.client.config import Connection, split_address
@@ -108,7 +108,7 @@ def subscribe(
         subscriber.check_types(stores[0])
     set_up_logging()
     status = SubscriptionStatus(subscriber.name, stores[0].topic)
-    end_on_user_change(connection)
+    end_on_tenant_change(connection)
 
     async def work() -> None:
         async with AsyncExitStack() as opened:

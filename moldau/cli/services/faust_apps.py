@@ -12,7 +12,7 @@ from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import DEFAULT_BOOTSTRAP
 from moldau.cli.common.output import message
 from moldau.cli.common.sql_files import is_sql_file
-from moldau.cli.common.user_change import end_on_user_change
+from moldau.cli.common.tenant_change import end_on_tenant_change
 from moldau.cli.services.program_connection import program_connection
 from moldau.cli.services.user_objects import find_object
 
@@ -60,7 +60,7 @@ def run_faust(program: str, connection: Connection, http: str | None, security: 
             "overriding the app's security settings also needs the broker's address: add -b", code=Exit.USAGE
         )
     message(f"{name} runs on {connection.bootstrap if is_chosen else 'its own broker'}; Ctrl-C stops it")
-    end_on_user_change(connection)
+    end_on_tenant_change(connection)
     run_faust_app(
         app,
         module=program.partition(":")[0],

@@ -12,7 +12,7 @@ from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import message
 from moldau.cli.common.part_log import start_part_log
 from moldau.cli.common.part_options import part_address, part_option, watch_options
-from moldau.cli.common.user_change import end_on_user_change
+from moldau.cli.common.tenant_change import end_on_tenant_change
 from moldau.worker.log_setup import set_up_logging
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ def monitor(connection: Connection, listen: str, errors: bool, **options: Any) -
     )
     exporter = HealthExporter(message, with_errors=errors)
     stopping = ShutdownFlag()
-    end_on_user_change(connection)
+    end_on_tenant_change(connection)
     problems: tuple[str, ...] = ()
     with closing(pipeline), shutdown_on_signals(stopping), exporter.serving(listen, "--listen"):
         notify_ready()

@@ -12,7 +12,7 @@ from moldau.cli.common.option_kinds import limit_option, repeated_option
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import message
 from moldau.cli.common.part_log import start_part_log
-from moldau.cli.common.user_change import end_on_user_change
+from moldau.cli.common.tenant_change import end_on_tenant_change
 from moldau.cli.services.listener_options import certificate_option
 from moldau.client.admin.propagation import retry_while
 from moldau.client.errors import NotListening
@@ -92,7 +92,7 @@ def registry(
     if listener.startswith("https") and not certificate:
         raise CliError("https needs a key and a certificate", code=Exit.USAGE, hint="pass them with --certificate PATH")
     stopping = ShutdownFlag()
-    end_on_user_change(connection)
+    end_on_tenant_change(connection)
     retry_while(NotListening, connection.check, connection.timeout_s, 0.5)  # the broker may still be starting
     limits = TenantSchemaLimits(tenant_max_bytes, tenant_max_contexts)
     settings = RegistrySettings(

@@ -18,7 +18,7 @@ from typing import Any
 
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 
-from moldau.client.errors import UserChanged
+from moldau.client.errors import TenantChanged
 
 RebalanceCallback = Callable[[Consumer, list[TopicPartition]], None]
 
@@ -67,7 +67,7 @@ class GroupConsumer(Consumer):
         is_member = self._is_subscribed
         self._is_subscribed = False
         self._is_closing = True
-        with suppress(UserChanged):  # like an outage, a rejected login must not interrupt the caller's cleanup
+        with suppress(TenantChanged):  # like an outage, a rejected login must not interrupt the caller's cleanup
             try:
                 if is_member and self._stop_reading():
                     while self.poll(0) is not None:  # discard queued errors, to reach the rebalance event

@@ -12,7 +12,7 @@ from typing import Any, Self, TypeVar, cast
 from moldau.client.errors import TlsFailed, Unreachable
 from moldau.client.net.authentication import mechanism_of, sasl_dialogue, tls_context
 from moldau.client.net.client_protocol import SIZE, ClientProtocol, Exchange, PendingResponse, authenticate, frame_size
-from moldau.client.net.token_user import token_user
+from moldau.client.net.token_tenant import token_tenant
 from moldau.core.base.errors import CorruptData
 
 R = TypeVar("R")
@@ -56,7 +56,7 @@ class AsyncBrokerConnection(asyncio.Protocol):
                 if protocol.startswith("sasl"):
                     # Prepare the SASL messages in a thread, because requesting an access token blocks.
                     dialogue = await asyncio.to_thread(sasl_dialogue, settings)
-                    await link._run(authenticate(mechanism_of(settings), dialogue, token_user(settings)))
+                    await link._run(authenticate(mechanism_of(settings), dialogue, token_tenant(settings)))
                 await link._run(state.negotiate())
         except ssl.SSLError as error:
             link.close()

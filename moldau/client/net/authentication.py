@@ -10,7 +10,7 @@ from functools import lru_cache
 
 from moldau.client.errors import LoginFailed
 from moldau.client.net.tls_files import tls_files, with_current_pem
-from moldau.client.net.token_user import token_user
+from moldau.client.net.token_tenant import token_tenant
 from moldau.client.oidc.saved_login import current_token
 from moldau.core.net.access_token import supports_token_settings
 from moldau.security.errors import AuthenticationFailed
@@ -102,7 +102,7 @@ def sasl_dialogue(settings: Mapping[str, str], nonce: str = "") -> SaslClientMes
     extensions: list[str] = []
     if mechanism == OAUTHBEARER:
         password = current_token(settings).text
-        extensions = [f"{name}={value}" for name, value in token_user(settings).extensions().items()]
+        extensions = [f"{name}={value}" for name, value in token_tenant(settings).extensions().items()]
     elif not (user and password):
         raise LoginFailed(f"{mechanism} needs sasl.username and sasl.password")
     nonce = nonce or secrets.token_urlsafe(NONCE_BYTES)

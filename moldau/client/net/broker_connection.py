@@ -14,7 +14,7 @@ from moldau.client.errors import NotListening, ResponseTimeout, TlsFailed, Unrea
 from moldau.client.net.authentication import can_log_in, mechanism_of, sasl_dialogue, tls_context
 from moldau.client.net.client_protocol import SIZE, ClientProtocol, Exchange, PendingResponse, authenticate, frame_size
 from moldau.client.net.receive_buffers import ReusedBuffer, new_buffer
-from moldau.client.net.token_user import token_user
+from moldau.client.net.token_tenant import token_tenant
 from moldau.core.base.errors import CorruptData
 
 R = TypeVar("R")
@@ -60,7 +60,7 @@ class BrokerConnection:
             if protocol.endswith("ssl"):
                 self._start_tls(settings, address)
             if protocol.startswith("sasl"):
-                login = self._run(authenticate(mechanism_of(settings), sasl_dialogue(settings), token_user(settings)))
+                login = self._run(authenticate(mechanism_of(settings), sasl_dialogue(settings), token_tenant(settings)))
                 if login.session_lifetime_ms:
                     self._reuse_s = min(_REUSE_S, login.session_lifetime_ms / 1000 / 2)
             self._socket.settimeout(timeout_s)

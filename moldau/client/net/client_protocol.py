@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from moldau.client.errors import LoginFailed, UnsupportedApi, raise_for_error
-from moldau.client.net.token_user import TokenUser
+from moldau.client.net.token_tenant import TokenTenant
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol.api_spec import ApiSpec, api_of
 from moldau.core.protocol.codec import decoder, encoder
@@ -117,11 +117,11 @@ class ClientProtocol:
         self._codecs.clear()
 
 
-def authenticate(mechanism: str, dialogue: SaslClientMessages, user: TokenUser) -> Exchange:
+def authenticate(mechanism: str, dialogue: SaslClientMessages, tenant: TokenTenant) -> Exchange:
     """Yield the requests of a SASL login. The caller sends each response back into the generator.
 
-    Raise KafkaError if the broker rejects the credentials, UserChanged if an access token is not for `user`, and
-    LoginFailed for other failures.
+    Raise KafkaError if the broker rejects the credentials, TenantChanged if an access token is not for `tenant`,
+    and LoginFailed for other failures.
     """
     token = next(dialogue)
     handshake = yield SaslHandshakeRequest(mechanism), SaslHandshakeResponse, 1
@@ -130,7 +130,7 @@ def authenticate(mechanism: str, dialogue: SaslClientMessages, user: TokenUser) 
         raise LoginFailed(f"SASL mechanism {mechanism} is not enabled on this listener (enabled: {enabled})")
     while True:
         response = yield SaslAuthenticateRequest(token), SaslAuthenticateResponse, 1
-        user.on_login_response(response.error_message)
+        tenant.on_login_response(response.error_message)
         raise_for_error(response.error_code, response.error_message)
         try:
             token = dialogue.send(response.auth_bytes)

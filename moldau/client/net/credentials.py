@@ -11,7 +11,7 @@ from typing import TypedDict
 from urllib.parse import urlsplit
 
 from moldau.client.config import Connection
-from moldau.client.net.token_user import TokenSettings, token_user
+from moldau.client.net.token_tenant import TokenSettings, token_tenant
 from moldau.client.oidc.saved_login import current_token, uses_saved_login
 
 _LOCAL = frozenset({"localhost", "127.0.0.1", "::1"})
@@ -38,17 +38,17 @@ def credentials(url: str, settings: Mapping[str, str]) -> HttpLogin:
 
 
 def checked_token(settings: Mapping[str, str]) -> str:
-    """Return the current access token, for a client that cannot tell the broker which user it expects.
+    """Return the current access token, for a client that cannot tell the broker which tenant it expects.
 
-    If that user is known, a new token is first tried at the broker. Raise UserChanged if it is for another user, and
-    the errors of `Connection.check`.
+    If that tenant is known, a new token is first tried at the broker. Raise TenantChanged if it is for another
+    tenant, and the errors of `Connection.check`.
     """
     token = current_token(settings).text
-    user = token_user(settings)
-    if isinstance(settings, TokenSettings) and user.name and token != user.checked_token:
-        fixed = TokenSettings({**settings, "sasl.password": token}, user)
-        Connection(settings["bootstrap.servers"], fixed, known=user.known).check()
-        user.checked_token = token
+    tenant = token_tenant(settings)
+    if isinstance(settings, TokenSettings) and tenant.name and token != tenant.checked_token:
+        fixed = TokenSettings({**settings, "sasl.password": token}, tenant)
+        Connection(settings["bootstrap.servers"], fixed, known=tenant.known).check()
+        tenant.checked_token = token
     return token
 
 

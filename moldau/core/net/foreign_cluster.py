@@ -7,7 +7,7 @@ from weakref import WeakSet
 
 from moldau.core.net.node_client import NodeAddress
 from moldau.core.net.node_connection import NodeConnection
-from moldau.security.sasl.expected_user import EXTENSION, announced_user, extension_value
+from moldau.security.sasl.expected_tenant import announced_tenant, announcement
 
 RESPONSES_MAX = 16  # all incomplete responses together may use as much memory as this many of the largest size
 
@@ -20,17 +20,17 @@ class ForeignCluster:
         self.connections: WeakSet[NodeConnection] = WeakSet()
         self.versions: dict[NodeAddress, Mapping[int, tuple[int, int]]] = {}  # the version ranges, by API key
         self.failures: dict[NodeAddress, str] = {}  # an empty text means that the cause is unknown
-        self._token_user = ""  # the user of the first access token, if the cluster has named it
+        self._token_tenant = ""  # the tenant of the first access token, if the cluster has named it
 
     def on_login(self, message: str | None) -> None:
-        """Remember the user that the message of a successful login names, if it is the first one."""
-        self._token_user = self._token_user or announced_user(message)
+        """Remember the tenant that the message of a successful login names, if it is the first one."""
+        self._token_tenant = self._token_tenant or announced_tenant(message)
 
     def login_extensions(self, configured: Sequence[str]) -> Sequence[str]:
-        """Return a login's SASL extensions. They keep a renewed token from logging in as another user or tenant."""
-        if not self._token_user or any(pair.startswith(f"{EXTENSION}=") for pair in configured):
+        """Return a login's SASL extensions. They keep a renewed token from logging in to another tenant."""
+        if not self._token_tenant or any(map(announced_tenant, configured)):
             return configured
-        return [*configured, f"{EXTENSION}={extension_value(self._token_user)}"]
+        return [*configured, announcement(self._token_tenant)]
 
     def size_problem(self, size: int) -> str:
         """Return why a response of `size` bytes may not be received now, or an empty string."""

@@ -32,6 +32,7 @@ class SaslServer(ABC):
     by_token = False  # whether a delegation token was used; such a client may not create tokens
     # The tenant that the credential names, or "" if it names none. None means that the tenant comes from the user name.
     tenant: str | None = None
+    expected_tenant = ""  # the only tenant in which the client wants to log in; empty if it accepts any
     groups: frozenset[str] = frozenset()
 
     @abstractmethod
@@ -64,6 +65,7 @@ class SaslServerAuthenticator:
         self.expires_ms: int | None = None  # when its credential expires (wall clock)
         self.by_token = False
         self.tenant: str | None = None
+        self.expected_tenant = ""
         self.groups: frozenset[str] = frozenset()
 
     @property
@@ -143,6 +145,7 @@ class SaslServerAuthenticator:
         self.expires_ms = exchange.expires_ms
         self.by_token = exchange.by_token
         self.tenant = exchange.tenant
+        self.expected_tenant = exchange.expected_tenant
         self.groups = exchange.groups
         self._exchange = None
         self.state = SaslState.DONE

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from moldau.core.base.pending import Pending
 from moldau.security.errors import AuthenticationFailed, InvalidToken
-from moldau.security.sasl import expected_user
+from moldau.security.sasl import expected_tenant
 from moldau.security.sasl.authenticator import SaslResult, SaslServer
 from moldau.security.sasl.scram import saslname_decoded
 from moldau.security.tenants.tenant import USER_SEPARATOR
@@ -63,11 +63,11 @@ class ExpectedClaims(NamedTuple):
 
 
 class FirstMessage(NamedTuple):
-    """A client's first message. `authzid` and `expected_user` are empty if it does not name them."""
+    """A client's first message. `authzid` and `expected_tenant` are empty if it does not name them."""
 
     authzid: str
     token: str
-    expected_user: str
+    expected_tenant: str
 
 
 TokenValidator = Callable[[str], Pending[ValidatedToken | InvalidToken]]
@@ -96,11 +96,8 @@ class OAuthBearerSaslServer(SaslServer):
                 "Authentication failed: Client requested an authorization id that is different from the token's "
                 "principal name"
             )
-        user = bearer.in_tenant(bearer.prefix + bearer.subject)
-        if first.expected_user and first.expected_user != user:
-            self.claimed = user
-            return AuthenticationFailed(f"Authentication failed: {expected_user.mismatch(first.expected_user, user)}")
-        self.user = user
+        self.user = bearer.in_tenant(bearer.prefix + bearer.subject)
+        self.expected_tenant = first.expected_tenant
         self.expires_ms = bearer.expires_ms
         self.tenant, self.groups = bearer.tenant, frozenset(map(bearer.in_tenant, bearer.groups))
         return b""
@@ -119,5 +116,6 @@ def parse_first(message: bytes) -> FirstMessage:
     auth = _AUTH.fullmatch(values.pop("auth", ""))
     if auth is None or auth["scheme"].lower() != "bearer" or len(values) + 1 != len(pairs):
         raise AuthenticationFailed("Invalid OAUTHBEARER client first message: 'auth' must be 'Bearer' and one token")
-    expected = expected_user.user_in_extension(values.get(expected_user.EXTENSION, ""))
-    return FirstMessage(saslname_decoded(match["authzid"] or ""), auth["token"], expected)
+    return FirstMessage(
+        saslname_decoded(match["authzid"] or ""), auth["token"], values.get(expected_tenant.EXTENSION, "")
+    )

@@ -20,7 +20,7 @@ from faust.exceptions import AlreadyConfiguredWarning
 
 from moldau.client.config import Connection, split_address
 from moldau.client.net.authentication import tls_context
-from moldau.client.net.token_user import token_user
+from moldau.client.net.token_tenant import token_tenant
 from moldau.client.oidc.saved_login import current_token
 from moldau.core.base.errors import ConfigError
 from moldau.streams.errors import TaskFailed
@@ -137,4 +137,4 @@ class _TokenProvider(AbstractTokenProvider):  # type: ignore[misc]
         return (await asyncio.to_thread(current_token, self._settings)).text
 
     def extensions(self) -> dict[str, str]:
-        return token_user(self._settings).extensions()
+        return token_tenant(self._settings).extensions()

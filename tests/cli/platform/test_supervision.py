@@ -23,7 +23,7 @@ from moldau.cli.platform.state_dir import StateDirectory
 from moldau.cli.platform.supervisor import name_conflicts
 from moldau.cli.platform.terminal_view import StatusRow, render
 from moldau.client.pipeline.model import NodeKind, NodeState, PipelineEdge, PipelineGraph, PipelineNode
-from moldau.security.sasl.expected_user import mismatch
+from moldau.security.sasl.expected_tenant import mismatch
 
 
 def test_once_runs_a_program_after_those_that_write_its_input():
@@ -175,8 +175,8 @@ def test_a_service_is_announced_only_once_its_port_listens(monkeypatch, exits):
     assert events == ["closed", "closed", *announced]
 
 
-@pytest.mark.parametrize(("error", "restarts"), [(mismatch("red/ann", "blue/ann"), False), ("exited with 4", True)])
-def test_a_part_whose_token_is_for_another_user_is_not_restarted(error, restarts):
+@pytest.mark.parametrize(("error", "restarts"), [(mismatch("red", "blue"), False), ("exited with 4", True)])
+def test_a_part_whose_token_is_for_another_tenant_is_not_restarted(error, restarts):
     process = Mock(checked=None, exit_code=4)
     process.spec = PartSpec(PartKind.STREAMS, "streams.a", {})
     part = SupervisedPart(process, SupervisorConfig(), spawn=Mock(), note=Mock(), may_restart=Mock())

@@ -17,7 +17,7 @@ from moldau.cli.platform.parts.messages import CheckResult, PartSpec, StartReque
 from moldau.cli.platform.parts.part_process import PartProcess
 from moldau.cli.platform.parts.service_ports import GUESS_TIMEOUT_S, guess_listener, is_listening
 from moldau.core.base.supervision import ProcessSupervisor, RestartBackoff
-from moldau.security.sasl.expected_user import mismatch_in
+from moldau.security.sasl.expected_tenant import mismatch_in
 
 _RESTARTS_BEFORE_READY = 3
 _PORT_POLL_S = 0.1
@@ -146,7 +146,7 @@ class SupervisedPart(ProcessSupervisor):
         self.first_attempt.set()
         if mismatch_in(self.error):
             self.state = PartState.STOPPED
-            reason = "it stays stopped, because a new process would accept that user"
+            reason = "it stays stopped, because a new process would accept that tenant"
             self._note(f"warning: {self.spec.name} has ended: {self.error}; {reason}")
             return False
         self.state = PartState.RESTARTING

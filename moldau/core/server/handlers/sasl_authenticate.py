@@ -1,7 +1,7 @@
 """SaslAuthenticate v0-2: carries one message of a SASL exchange. v1: the session lifetime (KIP-368).
 
 A failure is reported after `connection.failed.authentication.delay.ms`, then the connection closes. Unlike in
-Kafka, the message of a successful OAUTHBEARER login names the user.
+Kafka, the message of a successful OAUTHBEARER login can name the tenant.
 """
 
 from __future__ import annotations

@@ -14,11 +14,13 @@ from types import SimpleNamespace
 import pytest
 
 from moldau.cli.main import run
+from moldau.client.admin.tenants import create_tenant
 from moldau.client.admin.users import create_token, set_password
 from moldau.client.config import Connection
 from moldau.client.mirrors.mirror_admin import mirror_settings
 from moldau.client.mirrors.source_login import login_settings
 from moldau.core.base.errors import KafkaError
+from moldau.core.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.brokers.kafka_properties import properties
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.threaded_broker import ThreadedBroker
@@ -51,6 +53,8 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SimpleNamespace
         "sasl.oauthbearer.jwks.endpoint.url": (directory / "keys").as_uri(),
         "delegation.token.secret.key": "of the source",
         "message.max.bytes": "3000000",
+        "authorizer.class.name": STANDARD_AUTHORIZER,
+        "allow.everyone.if.no.acl.found": "true",
     }
     broker = ThreadedBroker(directory, site.keys() | settings)
     tls, sasl = (
@@ -127,19 +131,20 @@ def test_an_access_token_is_requested_again_when_it_has_expired(source, target: 
         provider.server.server_close()
 
 
-def test_a_renewed_token_must_be_for_the_same_user(source, target: ThreadedBroker) -> None:
+def test_a_renewed_token_must_be_for_the_same_tenant(source, target: ThreadedBroker) -> None:
     def answer(user: str) -> bytes:
         now_s = int(time.time())
         return json.dumps({"access_token": token(claims(now_s, sub=user, exp=now_s + 2)), "expires_in": 0}).encode()
 
+    create_tenant(Connection.build(source.plaintext, ""), "red", {})
     provider = Provider()
     provider.answer = answer("mirror")
     threading.Thread(target=provider.server.serve_forever, args=(0.01,), daemon=True).start()
     try:
         start_mirror(target.bootstrap, "", from_config(target, source.sasl | provider.settings(scope="renewed")))
         assert_copied(target)
-        provider.answer = answer("other")
-        wait_for_problem(target, "the access token is for another user: 'other' instead of 'mirror'")
+        provider.answer = answer("red/mirror")
+        wait_for_problem(target, "the access token is for another tenant: 'red' instead of no tenant")
     finally:
         provider.server.shutdown()
         provider.server.server_close()

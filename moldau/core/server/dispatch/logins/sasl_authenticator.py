@@ -31,7 +31,7 @@ from moldau.core.server.dispatch.logins.deleted_tenants import leftover_problem
 from moldau.core.server.dispatch.services import ClientIdentity
 from moldau.security.errors import AuthenticationFailed, IllegalSaslState
 from moldau.security.sasl.authenticator import SaslResult, SaslServer, SaslServerAuthenticator, SaslState
-from moldau.security.sasl.expected_user import announcement
+from moldau.security.sasl.expected_tenant import NO_TENANT, announcement, mismatch
 from moldau.security.sasl.oauthbearer import MECHANISM as OAUTHBEARER
 from moldau.security.sasl.oauthbearer import OAuthBearerSaslServer
 from moldau.security.sasl.plain import PlainSaslServer
@@ -108,9 +108,21 @@ class SaslAuthenticator:
 
     @property
     def success_message(self) -> str:
-        """The message of a successful SASL step. It tells a client with an access token its user name."""
+        """The message of a successful SASL step. It tells a client with an access token its tenant."""
         is_done = self.dialogue.state is SaslState.DONE and self.dialogue.mechanism == OAUTHBEARER
-        return announcement(self.dialogue.user or "") if is_done else ""
+        return announcement(self._tenant_name()) if is_done and self._tokens_can_select_tenants() else ""
+
+    def _tokens_can_select_tenants(self) -> bool:
+        """Return whether a token can log in to a tenant on this listener, by its tenant claim or its user name."""
+        ctx = self._ctx
+        if ctx.services.authorizer is None or ctx.services.of_clients is not None:
+            return False  # tenants need an authorizer, and cannot use the controller listener
+        return self.dialogue.tenant is not None or bool(ctx.image.tenants)
+
+    def _tenant_name(self) -> str:
+        """Return the name of the authenticated user's tenant, or NO_TENANT."""
+        tenant = tenant_of_principal(self._ctx.image.tenants, f"User:{self.dialogue.user}")
+        return NO_TENANT if tenant is None else tenant.name
 
     @property
     def delay_ms(self) -> int:
@@ -245,6 +257,8 @@ class SaslAuthenticator:
         if self.dialogue.mechanism == OAUTHBEARER and (problem := self._password_user_problem(image)):
             return problem
         if self.is_external and (problem := external_login_problem(image.tenants, principal)):
+            return problem
+        if problem := mismatch(self.dialogue.expected_tenant, self._tenant_name()):
             return problem
         return "" if login_events.login_allowed(self._ctx) else "the broker cannot write its audit log"
 
