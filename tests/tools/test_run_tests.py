@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -88,7 +89,8 @@ def test_the_shards_of_a_folder_run_each_of_its_tests_once(tmp_path):
     pages = "@pytest.mark.external\n@pytest.mark.parametrize('page', 'abcd')\ndef test_page(page): ..."
     status, output, ran = run_tests(tmp_path, {"tests/manual/test_pages.py": TIERED + pages}, "slow,external")
     assert (status, ran) == (0, ["test_database", *(f"test_page[{page}]" for page in "abcd"), "test_slow"]), output
-    assert (tmp_path / "build/test-costs/slow,external.log").read_text().count("2 passed") == 3
+    log = (tmp_path / "build/test-costs/slow,external.log").read_text()
+    assert sorted(re.findall(r"(\d) passed", log)) == ["1", "2", "3"]  # the tests without parameters stay together
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="other systems may skip tests")
