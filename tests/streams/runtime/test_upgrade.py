@@ -25,8 +25,13 @@ from tests.support.wire.topic_admin import make_topic
 pytestmark = [pytest.mark.external, pytest.mark.old_defaults]
 
 SIZES = {"customers": 200, "orders": 3000}
+BEFORE_0_6 = RELEASES[: RELEASES.index("af202eb6b")]
+# From 0.6 on, a program empties its repartition topics before it reads more input. It then depends on timing which of
+# them have records together, so the test waits for only one.
+JOIN_TOPIC = "shop-revenue-join-repartition"
 PROGRAM = '''
 import sys
+from importlib.util import find_spec
 
 from msgspec import Struct
 
@@ -60,6 +65,10 @@ def commit_and_pause(session, commit=WorkerSession.commit):
 if is_old := sys.argv[2] == "old":
     sys.modules["numba"] = None  # The test should not wait for the compilation of the release's kernels.
     WorkerSession.commit = commit_and_pause
+    if find_spec("moldau.streams.engine.handover"):
+        # From 0.6 on, only rows for other processes use the repartition topics. Treat all rows as such.
+        from moldau.streams.engine.handover import Handover
+        Handover.local = lambda handover, topic: set()
 app.run(http="", once=not is_old)
 '''
 
@@ -120,7 +129,7 @@ def test_joins_of_captured_tables_continue_after_a_kill_of_an_earlier_release(tm
     inputs = [*SIZES, *(f"python-{table}" for table in SIZES)]
     with small_broker(tmp_path / "broker") as broker:
         connection = Connection.build(f"127.0.0.1:{broker.port}", "")
-        for topic in inputs:
+        for topic in (*inputs, "placed"):
             make_topic(connection.bootstrap, topic, 2)
         shop = Shop(connection)
         admin = Admin(connection)
@@ -132,12 +141,14 @@ def test_joins_of_captured_tables_continue_after_a_kill_of_an_earlier_release(tm
         with subprocess.Popen([*command, "old"], 0, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=released) as old:
 
             def is_ready_for_kill() -> bool:
-                """Let the program commit once more. Return whether it has results, and more work for each step."""
+                """Let the program commit once more. Return whether it has results, and more work for its steps."""
                 assert old.stdin
                 assert old.stdout
                 assert old.stdout.readline(), "the program has ended"
                 has_results = all(latest_rows(connection, topic) for topic in ("revenue", "placed"))
-                if has_results and all(waiting_records(connection, admin).values()):
+                waiting = waiting_records(connection, admin)
+                awaited = waiting if release in BEFORE_0_6 else [JOIN_TOPIC]
+                if has_results and all(waiting[topic] for topic in awaited):
                     return True
                 shop.change(0.03)
                 old.stdin.write(b"\n")
