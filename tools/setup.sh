@@ -200,6 +200,20 @@ test-all | prove)
     ;;
 esac
 
+# fetch_server MODULE [VERSION...]: without a version, all that the tests know.
+fetch_server() {
+    server=$1
+    shift
+    with_progress "$server" "$venv/bin/python" -m "tests.support.apps.$server" fetch "$@" || say "$server could not be fetched: what needs it will be skipped"
+}
+fetch_programs() {
+    with_progress Kubernetes "$venv/bin/python" -m tests.support.deploy.programs fetch || say "Helm, Compose and Kubernetes could not be fetched: what needs them will be skipped"
+    fetch_server mysql 9
+    fetch_server postgresql
+    fetch_server s3_server
+}
+fetch_programs & # it mostly downloads, while the next steps compute
+
 key=$(hash_of bench/*.c bench/*.h)
 if command -v cc >/dev/null 2>&1 && ! fresh .generators "$key"; then
     say "load generators (bench/*.c)"
@@ -222,16 +236,7 @@ if command -v mvn >/dev/null 2>&1 && command -v java >/dev/null 2>&1; then
 fi
 # Clients in other languages go into the user's cache. One whose toolchain is missing is reported and skipped.
 "$venv/bin/python" -m tests.support.foreign "$what"
-with_progress Kubernetes "$venv/bin/python" -m tests.support.deploy.programs fetch || say "Helm, Compose and Kubernetes could not be fetched: what needs them will be skipped"
-# fetch_server MODULE [VERSION...]: without a version, all that the tests know.
-fetch_server() {
-    server=$1
-    shift
-    with_progress "$server" "$venv/bin/python" -m "tests.support.apps.$server" fetch "$@" || say "$server could not be fetched: what needs it will be skipped"
-}
-fetch_server mysql 9
-fetch_server postgresql
-fetch_server s3_server
+wait
 if [ "$what" = prove ]; then
     with_progress "base image" "$venv/bin/python" -m tests.support.deploy.image fetch || say "the base image could not be built, which needs root: the image's tests will be skipped"
     for server in debezium iceberg_java mysql opensearch; do
