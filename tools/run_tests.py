@@ -33,6 +33,7 @@ from tools.affected_tests import affected_tests, changed_files
 FOLDERS = (
     "tests/soak",
     "tests/manual",
+    "tests/streams",  # it compiles the kernels, which later jobs load from the cache
     "tests/interop/cluster",
     "tests/connect/cdc/mysql",
     "tests/eventstore",
@@ -41,6 +42,7 @@ FOLDERS = (
     "tests/examples",
     "tests/interop/protocol",
     "tests/connect",
+    "tests/sql",
     "tests/connect/sql/sink",
     "tests/durability/layers",
     "tests/durability/tiered",
@@ -49,9 +51,7 @@ FOLDERS = (
     "tests/interop/commands",
     "tests/interop/layers",
     "tests/cli",
-    "tests/sql",
     "tests/connect/sql",
-    "tests/streams",
     "tests/core",
     "tests/core/server",
     "tests/streams/runtime",

@@ -34,6 +34,7 @@ def run_isolated(page, *flags, docs=DOCS, **popen_arguments):
             "LANG": "C.UTF-8",
             "TZ": "UTC",
             "POLARS_MAX_THREADS": "1",
+            "OPENBLAS_NUM_THREADS": "1",
             "MANUAL_FOLDER": str(docs),
         } | {name: os.environ[name] for name in ("SAMPLE_TIMEOUT", "REQUIRE_PEERS") if name in os.environ}
         command = isolated(sys.executable, "-m", "tests.manual.run", str(page), "--inside", *flags)
