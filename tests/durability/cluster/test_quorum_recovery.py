@@ -76,7 +76,7 @@ def kill_all(cluster: Nodes[MoldauBroker]) -> None:
 
 
 def test_a_static_quorum_is_recovered_from_a_lagging_survivor_and_grows_back(tmp_path: Path) -> None:
-    with Cluster(tmp_path, FAST) as cluster:
+    with Cluster(tmp_path, {**FAST, "min.insync.replicas": "1"}) as cluster:  # so that the survivor takes writes
         survivor, second, third = cluster.nodes.values()
         write_numbers(survivor, range(100))
         cluster.wait_in_sync(TOPIC)

@@ -19,7 +19,8 @@ from tests.support.brokers.cluster import Nodes
 from tests.support.brokers.process import BrokerProcess
 from tests.support.peer import ApacheKafka, run_source
 
-pytestmark = [pytest.mark.external, pytest.mark.timeout(600)]
+# Later sets differ from Kafka's defaults on purpose.
+pytestmark = [pytest.mark.external, pytest.mark.timeout(600), pytest.mark.old_defaults]
 
 TOOLS = {
     "topics": "org.apache.kafka.tools.TopicCommand",

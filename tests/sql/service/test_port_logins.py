@@ -30,7 +30,7 @@ from tests.support.security.sasl_logins import SHA256
 from tests.support.tenants import PASSWORD, tenant_broker
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.external
+pytestmark = [pytest.mark.external, pytest.mark.old_defaults]  # `postgres-defaults` is for DuckDB's dialect
 
 COLUMNS = {"shop": "VARCHAR", "email": "VARCHAR"}
 VIEW = ViewDeclaration(
@@ -88,6 +88,7 @@ def query(site, tmp_path_factory):
         project.start("--without", "console")
         assert f"ready: SQL {project.addresses['sql']}" in project.output
         assert '`dialect = "postgres"`' in project.output
+        assert 'The set defaults = "0.7" avoids this' in project.output
         yield query
         assert project.stop() == 0
         assert "Traceback" not in project.output
