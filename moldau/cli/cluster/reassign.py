@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import asdict
 
@@ -22,6 +23,7 @@ from moldau.cli.common.errors import usage_errors
 from moldau.cli.common.option_kinds import repeated_option
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_rows, message
+from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.reassignment.planning import PlacementImpossible, read_layout
 from moldau.client.reassignment.reassignments import (
@@ -76,6 +78,8 @@ def make_plan(
         message(f"warning: broker {away} is not running: the plan moves all replicas off it")
     for warning in plan.warnings:
         message(f"warning: {warning}")
+    reduced = {move.topic: len(move.after) for move in moves if 1 < len(move.after) < len(move.before)}
+    _warn_of_minimums(connection, reduced)
     rows = [
         {
             "topic": move.topic,
@@ -91,6 +95,21 @@ def make_plan(
     message(f"{len(moves)} of {len(selected)} partitions change; {plan.copied_bytes:,} bytes have to be copied")
     if save is not None:  # write an empty plan too, so that `apply` does not find an earlier one
         save.write(encode_plan({(move.topic, move.partition): move.after for move in moves}) + "\n")
+
+
+def _warn_of_minimums(connection: Connection, factors: Mapping[str, int]) -> None:
+    """Warn of each topic that would need all of its replicas for a write. `factors` has its new replication factor."""
+    if not factors:
+        return
+    cluster = Admin(connection)
+    for topic, factor in sorted(factors.items()):
+        minimum = cluster.readable_topic_config(topic, "min.insync.replicas")
+        if minimum.isdecimal() and int(minimum) >= factor:
+            message(
+                f"warning: {topic} has min.insync.replicas={minimum}, so with {factor} replicas it takes no writes "
+                f"while one is down. To allow them, run `moldau topic alter {topic} --set "
+                f"min.insync.replicas={factor - 1}`"
+            )
 
 
 @reassign_group.command()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -78,3 +79,11 @@ def test_log_directories_are_not_ignored_silently(
     )
     assert run(["reassign", "apply", str(plan)]) == Exit.USAGE
     assert ("log_dirs in the plan are ignored" in capsys.readouterr().err) is warned
+
+
+@pytest.mark.parametrize(("minimum", "warns"), [("2", True), ("1", False), ("", False)])
+def test_fewer_replicas_warn_of_a_minimum_that_needs_them_all(monkeypatch, capsys, minimum, warns):
+    cluster_with(monkeypatch, (1, 2, 3))
+    monkeypatch.setattr(commands, "Admin", lambda _: SimpleNamespace(readable_topic_config=lambda *_: minimum))
+    assert run(["reassign", "plan", "--replication-factor", "2"]) == Exit.OK
+    assert ("moldau topic alter t --set min.insync.replicas=1" in capsys.readouterr().err) is warns

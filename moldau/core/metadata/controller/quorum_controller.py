@@ -33,6 +33,7 @@ from moldau.core.metadata.controller.config import ControllerConfig
 from moldau.core.metadata.controller.metadata_writer import COMMIT_TIMEOUT_MS, MetadataWriter
 from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, combine, in_chunks, unlimited
 from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.image.verbatim_records import registered_controllers
 from moldau.core.metadata.mirrors.mirror_alteration import EncryptLogin, alter_mirror
 from moldau.core.metadata.partitions import (
     eligible_leader_replicas,
@@ -64,6 +65,11 @@ log = logging.getLogger("moldau.metadata")
 A = TypeVar("A")
 
 AUTOMATIC_REPLICAS_MAX = 3  # with default.replication.factor=-1
+
+_MISSING_NODES = (
+    "topic %s gets the replication factor %d, and node %d has never started. If that node is a broker, raise the "
+    "factor once it runs: moldau reassign plan --topic %s --replication-factor 3"
+)
 
 
 class ControllerSettings(NamedTuple):
@@ -175,7 +181,20 @@ class QuorumController:
         )
         if validate_only:
             return self.writer.submit(Decision([], decision.answer), timeout_ms)
+        self._warn_about_missing_nodes(wanted, decision.answer)
         return _observed(self.writer.submit(decision, timeout_ms), _warn_about_ineffective_configs)
+
+    def _warn_about_missing_nodes(self, wanted: Sequence[NewTopic], results: TopicCreationResults) -> None:
+        """Warn of each topic whose automatic replication factor was chosen before all voters had ever started."""
+        if self.settings.defaults.replication_factor != topic_creation.DEFAULT or not self.writer.active:
+            return
+        controllers = {controller.controller_id for controller in registered_controllers(self.latest)}
+        missing = sorted(set(self.quorum.voters.ids) - controllers - self.latest.brokers.keys())
+        for topic in wanted if missing else ():
+            result = results[topic.name]
+            is_automatic = topic.replication_factor == topic_creation.DEFAULT and not topic.assignments
+            if is_automatic and not isinstance(result, Refusal) and result.replication_factor < AUTOMATIC_REPLICAS_MAX:
+                log.warning(_MISSING_NODES, topic.name, result.replication_factor, missing[0], topic.name)
 
     def create_partitions(
         self,
