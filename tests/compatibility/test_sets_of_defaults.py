@@ -11,7 +11,7 @@ from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.settings import declared
 from moldau.core.base.defaults import NEW_DEFAULTS, SETS, VARIABLE, Part, supplied_settings
 from moldau.core.base.options import table
-from moldau.core.config.node_config import options
+from moldau.core.config.node_config import options_of_node
 from moldau.core.config.sources import load
 from moldau.sql.postgres.protocol.settings import DEFAULTS
 from moldau.streams.runtime.config import StreamsConfig, split_settings
@@ -51,12 +51,13 @@ PINNED = {
 
 def effective_settings(name):
     """Return all settings of each part that sets nothing, while the variable names the set."""
-    given = load(options(), flags={}, environment={VARIABLE: name}, files=(), mode={}).values
+    given = load(options_of_node({}), flags={}, environment={VARIABLE: name}, files=(), mode={}).values
+    broker = {key: row.default for key, row in options_of_node(given).items()}
     program = split_settings(Connection("", {}))[0]
     required = {"name": "lake", "connector.class": "S3Sink", "topics": "logs", "s3.bucket.name": "lake"}
     sink = validate_config(required, WorkerSettings({})).make()
     return {
-        "broker": {key: row.parse(given[key]) if key in given else row.default for key, row in options().items()},
+        "broker": broker,
         "SQL port": {"dialect": DEFAULTS["moldau.dialect"]} | supplied_settings(name, Part.SQL_PORT),
         "stream program": {key: getattr(program, row.field) for key, row in table(StreamsConfig).items()},
         "S3Sink": {key: sink.settings[key] for key in declared(type(sink))},
@@ -69,7 +70,6 @@ def test_a_set_changes_exactly_its_pinned_settings(name, monkeypatch):
     without_set = effective_settings("")
     monkeypatch.setenv(VARIABLE, name)
     expected = {part: settings | PINNED[name][part] for part, settings in without_set.items()}
-    expected["broker"]["defaults"] = name
     assert effective_settings(name) == expected
 
 

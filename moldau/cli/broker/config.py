@@ -50,9 +50,12 @@ def show(output: str, everything: bool, **sources: Any) -> None:
     Example:
       moldau config show server.properties
     """
-    from moldau.core.config.node_config import options
+    from moldau.core.config.node_config import options, supplied_settings
 
     settings = load_settings(**sources)
+    supplied = supplied_settings(settings.values)
+    settings.values.update(supplied)
+    settings.sources.update(dict.fromkeys(supplied, "the set of defaults"))
     secrets = {key for key, option in options().items() if option.secret} | set(filter(is_secret, settings.values))
     rows: list[dict[str, str | None]] = [
         {"key": key, "value": "[hidden]" if key in secrets else text, "source": settings.sources.get(key, "default")}
@@ -92,7 +95,7 @@ def validate(**sources: Any) -> int:
         return Exit.CHECK_FAILED
     for warning in (*settings.warnings, *notes):
         message(f"warning: {warning}")
-    message(f"valid: {len(settings.sources.keys() & settings.explicit.keys())} settings")
+    message(f"valid: {len(settings.sources)} settings")
     return Exit.OK
 
 

@@ -127,9 +127,9 @@ def _serve_joined(bootstrap: str, profile: str | None, command_config: str | Non
     from moldau.core.server.cluster.join_state import NodeIdTaken
     from moldau.core.server.process import runner
 
-    own = _merge_sources(**options)
+    explicit = _merge_sources(**options)
     connection = join_connection(bootstrap, profile, command_config)
-    node = JoiningNode(connection, own.explicit, partial(_warn, own), partial(_inform, own))
+    node = JoiningNode(connection, explicit.values, partial(_warn, explicit), partial(_inform, explicit))
     environment = dict(os.environ)
     while True:
         settings = load_settings(**options, derived=node.settings())
@@ -139,7 +139,7 @@ def _serve_joined(bootstrap: str, profile: str | None, command_config: str | Non
         try:
             return runner.serve(settings.values)
         except NodeIdTaken as error:
-            if "node.id" in own.values:
+            if "node.id" in explicit.values:
                 raise
             _warn(settings, f"{error}: choosing another one")
             node.give_up_id(int(settings.values["node.id"]))
@@ -173,7 +173,7 @@ def stored_join_settings(profile: str | None, command_config: str | None, **sour
     from moldau.core.base.files import OsFiles
     from moldau.core.server.cluster.join_state import read_joined
 
-    explicit = _merge_sources(**sources).explicit
+    explicit = _merge_sources(**sources).values
     directory = explicit.get("metadata.log.dir") or explicit["log.dirs"].split(",")[0].strip()
     state = read_joined(OsFiles(), directory)
     return {} if state is None else joined_settings(state, explicit, join_connection("", profile, command_config))

@@ -60,7 +60,7 @@ from moldau.client.groups.group_admin import find_share_group, share_groups
 from moldau.client.groups.in_flight import BLOCKED_HINT, records_in_flight
 from moldau.client.model import BrokerNode, PartitionInfo, TopicDescription
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.core.base.defaults import new_default_advice
+from moldau.core.base.defaults import choice_of
 from moldau.core.base.errors import MoldauError, some_of
 from moldau.core.placement.config import ENABLE
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
@@ -247,7 +247,7 @@ def single_replicas(state: ClusterState) -> Iterator[CheckResult]:
         hint = (
             "one broker failure takes their partitions offline, and one disk failure loses data: add replicas with "
             f"`moldau reassign plan --topic NAME --replication-factor {min(brokers, REPLICAS_WANTED)}`. "
-            f"{new_default_advice('default.replication.factor')} for new topics"
+            f"New topics get up to three replicas with {choice_of('default.replication.factor')}"
         )
         summary = f"topics with one replica in a cluster of {brokers} brokers: {some_of(sorted(single))}"
         yield CheckResult("replication", CheckStatus.WARN, summary, hint)

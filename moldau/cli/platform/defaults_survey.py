@@ -101,7 +101,7 @@ def _broker(section: Mapping[str, str]) -> _Choices:
     files = split_list(section.get("config", ""))
     environment = {name: text for name, text in os.environ.items() if name != VARIABLE}
     settings = load(options(), flags=flags, environment=environment, files=files, mode={}, offline=True)
-    return _Choices([Part.BROKER], settings.values.get(SETTING), settings.explicit)
+    return _Choices([Part.BROKER], settings.values.get(SETTING), settings.values)
 
 
 def _program(section: Mapping[str, str]) -> _Choices:

@@ -143,7 +143,7 @@ class Paths:
         if self._settings.extractor == "Record":
             times = [record.timestamp for record in records]
             if min(times) < 0:
-                raise ValueError("the record has no timestamp, but timestamp.extractor=Record requires one")
+                raise ValueError("the record has no timestamp: timestamp.extractor=Wallclock needs none, unlike Record")
         else:
             name = self._settings.timestamp_field
             times = [

@@ -58,7 +58,7 @@ NEW_DEFAULTS = (
         key="default.replication.factor",
         old="1",
         new="-1",
-        why="A new topic gets a replica on each broker, up to three, so that a lost disk loses no records.",
+        why="A new topic gets a replica on each machine of the cluster, up to three, so that it survives a lost disk.",
         existing="Existing topics keep their replicas. `moldau reassign plan --replication-factor 3` adds more.",
     ),
     NewDefault(
@@ -127,7 +127,7 @@ NEW_DEFAULTS = (
         old="Wallclock",
         new="Record",
         why="A record is stored under its own day and hour, even if the sink is behind or reads a backlog.",
-        existing="Stored files stay where they are, and the sink continues at its offsets.",
+        existing="Stored files stay, and the sink continues at its offsets. A record must have a timestamp.",
         needs=("partitioner.class", "rotate.interval.ms"),
     ),
 )

@@ -172,7 +172,8 @@ class BrokerConfig:
         "default.replication.factor",
         1,
         check=_factor_problem,
-        doc="The default number of replicas of a new topic. -1 means one for each registered broker, up to three.",
+        doc="The default number of replicas of a new topic. -1 means one for each registered broker, up to three. "
+        "The brokers of `--brokers` count as one.",
     )
     new_topic_min_insync_replicas: int = int32_option(
         "moldau.new.topic.min.insync.replicas",

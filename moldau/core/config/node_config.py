@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, is_dataclass
+from dataclasses import dataclass, is_dataclass, replace
 from typing import Any, TypeVar, get_type_hints
 
+from moldau.core.base import defaults
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import Option, parse, table
 from moldau.core.config import cluster_config
@@ -76,13 +77,30 @@ def options() -> dict[str, Option]:
     return {**topic_default_options(), **rows}
 
 
-def parse_node_config(settings: Mapping[str, str]) -> NodeConfig:
-    """Parse and validate `settings`. Raise ConfigError for an invalid value or an unknown key."""
-    known = {**options(), **listener_options(settings)}
-    for key, text in settings.items():
+def supplied_settings(given: Mapping[str, str]) -> dict[str, str]:
+    """Return the settings that a node's set of defaults adds to its explicit settings."""
+    return defaults.supplied_settings(given.get(defaults.SETTING, "").strip(), defaults.Part.BROKER, given)
+
+
+def options_of_node(given: Mapping[str, str]) -> dict[str, Option]:
+    """Return the definitions of all broker settings, with the default values of the node's set.
+
+    A node reports these values as defaults. A joining node would otherwise store them as the cluster's own settings.
+    """
+    rows = options()
+    for key, text in supplied_settings(given).items():
+        rows[key] = replace(rows[key], default=rows[key].parse(text))
+    return rows
+
+
+def parse_node_config(given: Mapping[str, str]) -> NodeConfig:
+    """Parse and validate a node's explicit settings. Raise ConfigError for an invalid value or an unknown key."""
+    known = {**options(), **listener_options(given)}
+    for key, text in given.items():
         if key not in known:
             raise ConfigError(f"Unknown config name: {key}")
         known[key].parse(text)
+    settings = {**supplied_settings(given), **given}
     sections: dict[str, Any] = {name: _pick(kind, settings) for name, kind in _SECTIONS.items()}
     broker: BrokerConfig = sections["broker"]
     if not broker.log_dirs:
@@ -98,7 +116,7 @@ def parse_node_config(settings: Mapping[str, str]) -> NodeConfig:
     return NodeConfig(
         **sections,
         topics=parse(LogConfig, topic_defaults(settings)),
-        given=dict(settings),
+        given=dict(given),
         sasl={name: sasl_settings(settings, name) for name in with_sasl},
         tls={name: tls_settings(settings, name, sasl=name in with_sasl) for name in with_tls},
     )

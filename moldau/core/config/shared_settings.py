@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from fnmatch import fnmatchcase
 
+from moldau.core.base.defaults import SETTING, set_problem
 from moldau.core.base.options import PER_BROKER
-from moldau.core.config.node_config import options
+from moldau.core.config.node_config import options, supplied_settings
 from moldau.core.config.sasl_config import listener_options
 from moldau.core.config.tls_config import LISTENER_PREFIX
 from moldau.core.metadata.configs.config_view import SYNONYM_KEYS, display_value
@@ -85,6 +86,11 @@ def compare(static: Mapping[int, Mapping[str, str]], hiding: Collection[int] = (
     `static` holds the settings by node id. `hiding` lists the nodes whose per-listener settings are unknown.
     """
     known = options()
+    # A node of a later release may have a set that this one does not know.
+    supplied = {
+        node: {} if set_problem(settings.get(SETTING, "")) else supplied_settings(settings)
+        for node, settings in static.items()
+    }
     compared: dict[str, NodesByValue] = {}
     for name in sorted(filter(is_shared, {name for settings in static.values() for name in settings})):
         option = known.get(name) or listener_options([name])[name]
@@ -92,7 +98,7 @@ def compare(static: Mapping[int, Mapping[str, str]], hiding: Collection[int] = (
         for node, settings in sorted(static.items()):
             if name not in known and name not in settings and (node in hiding or not _has_listener_of(name, settings)):
                 continue
-            value = display_value(option, settings[name]) if name in settings else default
+            value = display_value(option, settings[name]) if name in settings else supplied[node].get(name, default)
             compared.setdefault(name, {}).setdefault(value, []).append(node)
     return compared
 

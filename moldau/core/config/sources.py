@@ -1,6 +1,8 @@
 """Merges a broker's settings from flags, environment variables and files into one mapping of strings.
 
-    flags  >  MOLDAU_...  >  KAFKA_...  >  files (a later one over an earlier one)  >  a mode  >  the set of defaults
+    flags  >  MOLDAU_...  >  KAFKA_...  >  files (a later one over an earlier one)  >  defaults of a mode
+
+MOLDAU_DEFAULTS ranks below all of them. The result names its set of defaults, but has none of the set's values.
 
 Files are Java properties, or TOML if their name ends in .toml. In TOML, a key that is a prefix of another must be
 quoted: "max.connections.per.ip" = 5.
@@ -30,8 +32,6 @@ from moldau.core.config import environment as config_environment
 from moldau.core.config import jaas_file, kafka_keys
 from moldau.core.config.sasl_config import listener_options
 
-_SET_SOURCE = "the set of defaults"
-
 
 class RawSetting(NamedTuple):
     """A setting's raw value. `source` names its file, variable or flag, for messages.
@@ -51,11 +51,6 @@ class LoadedSettings:
     values: dict[str, str]
     warnings: list[str] = field(default_factory=list)
     sources: dict[str, str] = field(default_factory=dict)
-
-    @property
-    def explicit(self) -> dict[str, str]:
-        """The values without those that the set of defaults has supplied."""
-        return {key: text for key, text in self.values.items() if self.sources.get(key) != _SET_SOURCE}
 
 
 def load(
@@ -111,21 +106,10 @@ def load(
                     sources[key] = given.source
     if problems:
         raise ConfigError("\n".join(problems))
-    settings = LoadedSettings(values, warnings, sources)
-    _add_defaults(settings, environment)
-    return settings
-
-
-def _add_defaults(settings: LoadedSettings, environment: Mapping[str, str]) -> None:
-    """Add the name and the settings of the chosen set of defaults, if there is one."""
-    chosen = defaults.chosen_set(settings.values.get(defaults.SETTING), environment=environment)
-    if not chosen:
-        return
-    settings.values[defaults.SETTING] = chosen
-    settings.sources.setdefault(defaults.SETTING, f"variable {defaults.VARIABLE}")
-    supplied = defaults.supplied_settings(chosen, defaults.Part.BROKER, settings.values)
-    settings.values.update(supplied)
-    settings.sources.update(dict.fromkeys(supplied, _SET_SOURCE))
+    if chosen := defaults.chosen_set(values.get(defaults.SETTING), environment=environment):
+        values[defaults.SETTING] = chosen
+        sources.setdefault(defaults.SETTING, f"variable {defaults.VARIABLE}")
+    return LoadedSettings(values, warnings, sources)
 
 
 def read_file(path: str) -> dict[str, str]:

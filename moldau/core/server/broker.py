@@ -20,7 +20,7 @@ from moldau.core.config import kafka_keys
 from moldau.core.config.broker_config import BROKER, CONTROLLER, ListenerAddress, metrics_endpoint
 from moldau.core.config.cluster_config import inter_broker_listener
 from moldau.core.config.dynamic_config import DynamicBrokerConfig
-from moldau.core.config.node_config import NodeConfig, options
+from moldau.core.config.node_config import NodeConfig, options_of_node
 from moldau.core.config.sasl_config import described_listener_options
 from moldau.core.config.tls_config import dynamic_tls_options
 from moldau.core.log.file_names import NEW_HISTORY_FILE, RESTORED_FILE
@@ -106,8 +106,9 @@ class BrokerServer:
         config = self.configs.broker
         formatter = create_formatter(config, env.files, env.clock, env.random)
         self.directories, identity = open_directories(config, formatter, env.log_directory)
-        known = {**options(), **described_listener_options(self.configs.given), **dynamic_tls_options(self.configs.tls)}
-        view = ConfigView(config.node_id, known, self.configs.given, kafka_keys.DYNAMIC)
+        given = self.configs.given
+        known = {**options_of_node(given), **described_listener_options(given), **dynamic_tls_options(self.configs.tls)}
+        view = ConfigView(config.node_id, known, given, kafka_keys.DYNAMIC)
         self.live = DynamicBrokerConfig(self.configs, view)
         self.live.on_change.append(self._settings_changed)
         self.controller = make_controller(env, view, identity, self.directories.metadata, self._quorum_failed)

@@ -20,6 +20,7 @@ from moldau.client.admin.quorum import ClusterNodes, nodes
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
 from moldau.client.model import ConfigDescription
+from moldau.core.base.defaults import NEW_DEFAULTS
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, StorageError
 from moldau.core.config.shared_settings import agreed, compare
 from moldau.core.log.recovery.checkpoint_files import MetaProperties, decode_meta_properties, encode_meta_properties
@@ -185,7 +186,6 @@ def test_a_brokers_dynamic_config_stops_a_join_until_it_is_the_default(tmp_path:
         assert "log.retention.ms" not in shared_after("--default", "--set", "log.retention.ms=-1")
 
 
-@pytest.mark.old_defaults
 def test_the_security_settings_of_a_listener_are_taken_over_without_their_secrets(tmp_path: Path) -> None:
     visible = {
         "listener.name.tls.ssl.principal.mapping.rules": "RULE:^CN=(.*),OU=prod$/$1/",
@@ -200,14 +200,16 @@ def test_the_security_settings_of_a_listener_are_taken_over_without_their_secret
     assert (security.settings, security.secrets) == (visible, needed)
 
 
-def test_the_clusters_settings_win_over_a_joining_nodes_set_of_defaults(tmp_path, monkeypatch, capsys):
+def test_a_joining_node_takes_the_clusters_set_of_defaults_but_not_its_values(tmp_path, monkeypatch, capsys):
     started = []
     monkeypatch.setattr(runner, "serve", lambda settings: started.append(settings) or 0)
-    with InProcessBroker(tmp_path / "first", {"default.replication.factor": "2"}) as broker:
-        flags = ["--data-dir", str(tmp_path / "second"), "--listener", f"127.0.0.1:{free_port()}", "-X", "defaults=0.7"]
+    monkeypatch.delenv("MOLDAU_DEFAULTS")
+    with InProcessBroker(tmp_path / "first", {"defaults": "0.7", "default.replication.factor": "2"}) as broker:
+        flags = ["--data-dir", str(tmp_path / "second"), "--listener", f"127.0.0.1:{free_port()}"]
         monkeypatch.setattr(serve_join, "nodes", lambda _: replace(KNOWN, brokers={1: ("127.0.0.1", broker.port)}))
         assert run(["serve", "--join", f"127.0.0.1:{broker.port}", *flags]) == 0
-    assert started[0]["default.replication.factor"] == "2"
+    assert (started[0]["defaults"], started[0]["default.replication.factor"]) == ("0.7", "2")
+    assert [row.key for row in NEW_DEFAULTS if row.key in started[0]] == ["default.replication.factor"]
     assert "override the cluster's" not in capsys.readouterr().err
 
 

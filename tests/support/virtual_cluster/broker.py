@@ -11,11 +11,10 @@ from functools import lru_cache
 from random import Random
 from typing import Any
 
-from moldau.core.base.defaults import chosen_set
 from moldau.core.base.errors import KafkaError
 from moldau.core.base.pending import Pending
 from moldau.core.config.broker_config import ListenerAddress
-from moldau.core.config.node_config import NodeConfig
+from moldau.core.config.node_config import NodeConfig, parse_node_config
 from moldau.core.log.log_dirs.log_directory import LogDirectory
 from moldau.core.net.node_client import NodeAddress, RequestOutcome
 from moldau.core.protocol.api_keys import APIS
@@ -27,7 +26,6 @@ from moldau.core.server.dispatch.outcomes import NO_RESPONSE, CloseConnection
 from moldau.core.server.environment import NodeEnvironment
 from moldau.core.server.network.connections import ConnectionManager
 from moldau.core.services.balancer.plan_job import run_job
-from tests.support.brokers.node_settings import node_config
 from tests.support.faults.memory_files import MemoryFiles
 from tests.support.metadata.fast_path_requests import as_read
 from tests.support.virtual_cluster.network import Network
@@ -101,7 +99,7 @@ class BrokerProcess:
         self.timeline.at(self.timeline.now_ms, Event(self.loop, self._begin, ()))
 
     def _begin(self) -> None:
-        self.broker = BrokerServer(VirtualEnvironment(self, configs_of((("defaults", chosen_set()), *self._settings))))
+        self.broker = BrokerServer(VirtualEnvironment(self, configs_of(self._settings)))
         self._life = self._live()
         self.loop.spawn(self._life)
 
@@ -177,7 +175,7 @@ class BrokerProcess:
 
 @lru_cache(maxsize=64)
 def configs_of(settings: tuple[tuple[str, str], ...]) -> NodeConfig:
-    return node_config(dict(settings))
+    return parse_node_config(dict(settings))
 
 
 __all__ = ["BrokerProcess", "RequestOutcome"]
