@@ -283,6 +283,7 @@ def test_every_topic_setting_is_described_alike(wire: Wire, topic: Topic) -> Non
 
 # Where our default is another than Kafka's (docs/internals/deviations.md), or a test's broker is told something.
 OTHER_DEFAULTS = {
+    "default.replication.factor",
     "listeners",
     "listener.security.protocol.map",
     "max.connections",
@@ -292,7 +293,7 @@ OTHER_DEFAULTS = {
     "process.roles",
     "group.share.max.partition.max.record.locks",
 }
-NOT_IN_KAFKA = ("moldau.", "errors.deadletterqueue.")
+NOT_IN_KAFKA = ("defaults", "moldau.", "errors.deadletterqueue.")
 OTHER_TYPES = {"listener.security.protocol.map"}
 OTHER_MODES = {"listeners", "listener.security.protocol.map"}
 
