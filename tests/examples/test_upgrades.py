@@ -359,7 +359,17 @@ def test_a_released_example_continues_with_todays_code(tmp_path: Path, release: 
     scenario_of(release, example)(*versions_of(release, example, tmp_path), tmp_path)
 
 
-@pytest.mark.parametrize("example", examples_of(RELEASES[-1]))
+# With the old defaults, these cover capture, a stream program, the SQL and S3 sinks, and a queue.
+FROM_SCRATCH_IN_TEST_ALL = ("revenue", "database_replica", "syslog_archive", "worker_pool")
+
+
+@pytest.mark.parametrize(
+    "example",
+    [
+        pytest.param(example, marks=() if example in FROM_SCRATCH_IN_TEST_ALL else pytest.mark.prove)
+        for example in examples_of(RELEASES[-1])
+    ],
+)
 def test_an_example_of_the_last_release_runs_from_scratch(tmp_path: Path, example: str) -> None:
     """Today's package takes both parts of the scenario. The example's own test covers only the newest defaults."""
     _, today = versions_of(RELEASES[-1], example, tmp_path)

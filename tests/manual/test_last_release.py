@@ -38,7 +38,7 @@ def released_pages_with(text):
 
 RELEASED_PAGES = released_pages_with("```")
 # A fixed selection keeps the time bounded, however many pages change. The output of the last one has differed before.
-MAIN_PAGE = re.compile(r"README\.md|docs/tutorials/.*|docs/\w+/index\.md|docs/streams/running\.md")
+MAIN_PAGE = re.compile(r"README\.md|docs/tutorials/events\.md|docs/\w+/index\.md|docs/streams/running\.md")
 MAIN_PAGES = [path for path in released_pages_with("```python") if MAIN_PAGE.fullmatch(path)]
 
 

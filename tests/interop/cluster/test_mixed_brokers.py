@@ -323,7 +323,9 @@ def check_kafkas_tool_reads(stopped: BrokerProcess, committed: int) -> None:
     assert {int(state) for state in re.findall(r'"transactionStatus":(\d)', out)} == set(range(6))  # Empty to aborted
 
 
-@pytest.mark.parametrize("stopped", [(CONTROLLER, THIRD), (THIRD, CONTROLLER)], ids=["follower", "controller"])
+@pytest.mark.parametrize(
+    "stopped", [(CONTROLLER, THIRD), *only_in_prove((THIRD, CONTROLLER))], ids=["follower", "controller"]
+)
 def test_a_node_of_kafka_renews_the_leader_lease(tmp_path: Path, stopped: tuple[int, int]) -> None:
     topic = CreatableTopic(TOPIC, -1, -1, [CreatableReplicaAssignment(0, [OTHER, THIRD])])
     query = FetchRequest(
