@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.interop.commands.test_cli import Shell, cluster, moldau
+from tests.support.waiting import wait_until
 
 __all__ = ["cluster", "moldau"]
 
@@ -58,4 +59,5 @@ def test_apply_creates_resources_and_prune_removes_them(moldau: Shell, tmp_path:
     assert len(moldau("apply", "-f", str(file), "--set", name, "--yes").splitlines()) == 2
     file.write_text("{}")
     assert len(moldau("apply", "-f", str(file), "--set", name, "--prune", "--yes").splitlines()) == 3
-    assert name not in moldau("user", "list").decode()
+    # Apache Kafka's broker learns of the deletion after its controller has confirmed it.
+    wait_until(lambda: name not in moldau("user", "list").decode(), "the user is gone")
