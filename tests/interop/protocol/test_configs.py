@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from moldau.core.base.options import READ_ONLY, Option
-from moldau.core.config.node_config import options
+from moldau.core.config.node_config import options, options_of_node
 from moldau.core.metadata.configs.config_records import topic_options
 from moldau.core.metadata.configs.config_view import ConfigType
 from moldau.core.metadata.configs.resource_configs import client_metrics_options, group_options
@@ -283,7 +283,6 @@ def test_every_topic_setting_is_described_alike(wire: Wire, topic: Topic) -> Non
 
 # Where our default is another than Kafka's (docs/internals/deviations.md), or a test's broker is told something.
 OTHER_DEFAULTS = {
-    "default.replication.factor",
     "listeners",
     "listener.security.protocol.map",
     "max.connections",
@@ -314,6 +313,8 @@ def test_tables_have_kafkas_types_defaults_and_modes(
     request = DescribeConfigsRequest([DescribeConfigsResource(kind, name or topic.name, None)], True, False)
     (result,) = wire.call(request, DescribeConfigsResponse, 4).results
     rows = {row.name: row for row in result.configs}
+    if "defaults" in rows:  # a broker of Moldau reports the values of its set as defaults
+        table = options_of_node({"defaults": rows["defaults"].value or ""})
     wrong: dict[str, tuple[Any, ...]] = {}
     for key, option in table.items():
         if option.internal or key.startswith(NOT_IN_KAFKA):
