@@ -17,7 +17,10 @@ from moldau.core.base.errors import MoldauError
 
 
 def defaults_note(connection: Connection | None) -> str:
-    """Return the note, or "" if the variable, this folder's platform or a broker of the cluster chooses a set."""
+    """Return a line that recommends the newest set of defaults.
+
+    Return "" if the variable, this folder's platform or a broker of the cluster chooses a set.
+    """
     platform = None
     with suppress(CliError):
         platform = find_platform(Path.cwd())

@@ -1,7 +1,7 @@
 """Defines the named sets of defaults, from which a project chooses one.
 
 A new default that could change a working job is a row of `NEW_DEFAULTS`. Each row gives an ordinary setting another
-value. A part calls `supplied_settings` once, where it reads its settings. No other code asks which set is chosen, so
+value. A part calls `supplied_settings` where it reads its settings. No other code asks which set is chosen, so
 any row can be overridden by its setting alone.
 
 A released set never changes. Its successor has all of its rows, and adds others.
