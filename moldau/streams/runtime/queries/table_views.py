@@ -18,14 +18,13 @@ from moldau.streams.dsl.topology import WINDOW_END, WINDOW_START
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.errors import TableUnavailable
 from moldau.streams.runtime.queries.peers import QueryPeers, QueryResponse, local_query_path
+from moldau.streams.runtime.queries.queried_partitions import QueriedPartition, queried_partitions
 from moldau.streams.runtime.queries.queried_tables import (
-    QueriedPartition,
     QueriedTable,
     Row,
     RowQuery,
     Windowing,
     comparable,
-    queried_partitions,
     queried_tables,
     typed,
 )
