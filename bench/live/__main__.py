@@ -10,7 +10,21 @@ from collections.abc import Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from bench.live.case import CAPTURE, CAPTURE_ALONE, COUNT, JOIN, KAFKA_STREAMS, PATHWAY, PYTHON, SQL, VIEWS, Case
+from bench.live.case import (
+    CAPTURE,
+    CAPTURE_ALONE,
+    COUNT,
+    JOIN,
+    KAFKA_STREAMS,
+    PATHWAY,
+    PROCESSOR,
+    PYTHON,
+    QUIX,
+    SQL,
+    STEPS,
+    VIEWS,
+    Case,
+)
 from bench.live.running import loaded_run, new_broker
 from bench.sides import ClientFailed
 from tests.support.brokers.moldau_broker import MoldauBroker
@@ -20,6 +34,7 @@ _ENGINES = {
     JOIN: (SQL, PYTHON, PATHWAY),
     VIEWS: (SQL,),
     CAPTURE: (SQL, CAPTURE_ALONE),
+    **{step: (engine, QUIX) if step == PROCESSOR else (engine,) for step, engine in STEPS.items()},
 }
 
 
@@ -41,7 +56,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m bench.live", description=__doc__)
     parser.add_argument("job", choices=_ENGINES)
-    parser.add_argument("engine", choices=[*_ENGINES[COUNT], CAPTURE_ALONE])
+    parser.add_argument("engine", choices=[*_ENGINES[COUNT], QUIX, CAPTURE_ALONE])
     parser.add_argument("partitions", type=int)
     parser.add_argument("--seconds", type=float, default=8.0, help="the measured time (default: 8)")
     parser.add_argument("--warm-up", type=float, default=2.0, help="the seconds of input before it (default: 2)")

@@ -8,12 +8,26 @@ SQL = "sql"
 PYTHON = "python"
 PATHWAY = "pathway"
 KAFKA_STREAMS = "kafka-streams"
+QUIX = "quix"
 CAPTURE_ALONE = "capture-alone"  # no program runs, and the captured orders are the result
 
 COUNT = "count"
 JOIN = "join"
 VIEWS = "views"  # the count, and 99 views whose input does not change
 CAPTURE = "capture"  # the join, over tables that are captured from PostgreSQL
+PROCESSOR = "processor"
+# The jobs of `steps.py`, each with the engine that it is written for.
+STEPS = {
+    PROCESSOR: PYTHON,
+    "deduplicate": PYTHON,
+    "lookup": SQL,
+    "topic-lookup": PYTHON,
+    "session": PYTHON,
+    "sliding": PYTHON,
+    "stream-join": PYTHON,
+    "asof-join": PYTHON,
+    "over": PYTHON,
+}
 
 QUIET_TABLES = tuple(f"quiet_{number}" for number in range(9))
 # Each quiet view has a table, and the amount that the rows must exceed.
@@ -44,4 +58,6 @@ class Case(NamedTuple):
             return self._replace(processes=1)
         if self.job == VIEWS:
             return self._replace(job=COUNT)
+        if self.job in STEPS:
+            return self._replace(partitions=1)
         return self._replace(engine=CAPTURE_ALONE if self.job == CAPTURE else PATHWAY)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 
 import msgspec
@@ -23,18 +24,25 @@ class DelayTracker:
 
     def __init__(self) -> None:
         self.delays_s: list[float] = []
-        self._begun_s = 0.0
+        self.unanswered = 0  # the number of measured records that still lack a result
+        self._measured = 0.0, math.inf  # the period in which the measured records are sent
         self._pending: dict[tuple[str, str], dict[ResultRow, _SentRecord]] = {}  # by view and group, oldest first
         self._expected: dict[tuple[str, str], ResultRow] = {}
         self._received: dict[tuple[str, str], ResultRow] = {}
 
     def measure_from(self, now_s: float) -> None:
         """Collect only the delays of the records that are sent from now on."""
-        self._begun_s = now_s
+        self._measured = now_s, math.inf
         self.delays_s = []
+        self.unanswered = 0
+
+    def measure_until(self, now_s: float) -> None:
+        """Ignore the delays of the records that are sent from now on."""
+        self._measured = self._measured[0], now_s
 
     def sent(self, results: list[ResultRow], now_s: float) -> None:
         record = _SentRecord(now_s, len(results))
+        self.unanswered += bool(results) and self._is_measured(record)
         for row in results:
             self._expected[row.view, row.group] = row
             self._pending.setdefault((row.view, row.group), {})[row] = record
@@ -46,10 +54,14 @@ class DelayTracker:
         while row in pending:
             record = pending.pop(next(iter(pending)))
             record.missing_results -= 1
-            if not record.missing_results and record.sent_s >= self._begun_s:
+            if not record.missing_results and self._is_measured(record):
                 self.delays_s.append(now_s - record.sent_s)
+                self.unanswered -= 1
         if not pending:
             self._pending.pop(group, None)
+
+    def _is_measured(self, record: _SentRecord) -> bool:
+        return self._measured[0] <= record.sent_s < self._measured[1]
 
     def is_complete(self) -> bool:
         """Return whether the latest rows of all groups are exactly those for the whole input."""

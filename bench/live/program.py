@@ -12,7 +12,8 @@ import sys
 
 import msgspec
 
-from bench.live.case import CAPTURE, COUNT, JOIN, QUIET_TABLES, QUIET_VIEWS, SQL, VIEWS, Case
+from bench.live.case import CAPTURE, COUNT, JOIN, QUIET_TABLES, QUIET_VIEWS, SQL, STEPS, VIEWS, Case
+from bench.live.steps import add_step
 from moldau.streams import App, count, sum
 
 _SUMS = "count(*) AS n, sum(amount) AS amount"
@@ -67,7 +68,9 @@ def script(case: Case) -> str:
 def build(bootstrap: str, case: Case) -> App:
     app = App(case.name, bootstrap_servers=bootstrap)
     sums = {"n": count(), "amount": sum("amount")}
-    if case.engine == SQL:
+    if case.job in STEPS:
+        add_step(app, case)
+    elif case.engine == SQL:
         app.sql(script(case))
     elif case.job == COUNT:
         payments = app.stream(case.topic("payments"), value=Payment)

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import ExitStack
+from typing import NamedTuple
 
 from bench import streams
 from bench.figures import Figure
-from bench.live.case import CAPTURE, COUNT, JOIN, KAFKA_STREAMS, PYTHON, SQL, VIEWS, Case
+from bench.live.case import CAPTURE, COUNT, JOIN, KAFKA_STREAMS, PROCESSOR, PYTHON, QUIX, SQL, STEPS, VIEWS, Case
 from bench.live.running import LiveRun, loaded_run, new_broker
-from bench.peers.installation import PATHWAY_VERSION
+from bench.peers.installation import PATHWAY_VERSION, QUIX_VERSION
 from bench.rows import Measured, Row, Scale
 from bench.sides import Side
 from tests.support.brokers.moldau_broker import MoldauBroker
@@ -17,17 +18,26 @@ from tests.support.brokers.moldau_broker import MoldauBroker
 _UNITS = {"p50": "ms", "p99": "ms", "CPU": "cores"}
 
 
+class Comparison(NamedTuple):
+    """One of Moldau's cases, and the case that it is compared with. `against` describes that peer."""
+
+    label: str
+    case: Case
+    peer: Case
+    against: str
+
+
 class LiveRow:
-    """Compares each of Moldau's `cases` with the same run of the peer."""
+    """Measures each of Moldau's cases and its peer in the same rounds."""
 
     own_brokers = True
 
-    def __init__(self, name: str, cases: Sequence[Case], against: str, peer: Case | None = None) -> None:
+    def __init__(self, name: str, comparisons: Sequence[Comparison]) -> None:
         self.name = name
-        self._cases = {"moldau": cases, "peer": [peer or cases[0].peer()] * len(cases)}
+        self._cases = {"moldau": [each.case for each in comparisons], "peer": [each.peer for each in comparisons]}
         self.figures = tuple(
-            Figure(f"{name}: {case.engine} {what}", unit, "synced", against=against)
-            for case in cases
+            Figure(f"{name}: {comparison.label} {what}", unit, "synced", against=comparison.against)
+            for comparison in comparisons
             for what, unit in _UNITS.items()
         )
         self._stack = ExitStack()
@@ -63,15 +73,33 @@ def live_rows() -> list[Row]:
     pathway = f"Pathway {PATHWAY_VERSION}, not exactly-once"
     return [
         *(
-            LiveRow(f"live-pathway-{job}-{partitions}", _in_both_languages(job, partitions), pathway)
+            _row(f"live-pathway-{job}-{partitions}", _in_both_languages(job, partitions), pathway)
             for job in (COUNT, JOIN)
             for partitions in (1, 12, 48)
         ),
-        LiveRow("live-kafka-streams", _in_both_languages(COUNT, 12), streams.PEER, Case(COUNT, KAFKA_STREAMS, 12)),
-        LiveRow("live-two-processes", [Case(JOIN, SQL, 12, processes=2)], "one Moldau process"),
-        LiveRow("live-capture", [Case(CAPTURE, SQL, 12)], "Moldau's capture alone"),
-        LiveRow("live-100-views", [Case(VIEWS, SQL, 12)], "only the view that changes"),
+        _row("live-kafka-streams", _in_both_languages(COUNT, 12), streams.PEER, Case(COUNT, KAFKA_STREAMS, 12)),
+        _row("live-two-processes", [Case(JOIN, SQL, 12, processes=2)], "one Moldau process"),
+        _row("live-capture", [Case(CAPTURE, SQL, 12)], "Moldau's capture alone"),
+        _row("live-100-views", [Case(VIEWS, SQL, 12)], "only the view that changes"),
+        _row("live-quix", [Case(PROCESSOR, PYTHON, 12)], f"Quix Streams {QUIX_VERSION}", Case(PROCESSOR, QUIX, 12)),
+        *(_step_row(Case(step, engine, 12)) for step, engine in STEPS.items()),
     ]
+
+
+def _row(name: str, cases: Sequence[Case], against: str, peer: Case | None = None) -> LiveRow:
+    """Return a row that compares all of its cases with one peer."""
+    return LiveRow(name, [Comparison(case.engine, case, peer or cases[0].peer(), against) for case in cases])
+
+
+def _step_row(case: Case) -> LiveRow:
+    """Return the row that compares a step on 12 and 48 partitions with itself on one, and with the count."""
+    alone = "the step on one partition"
+    comparisons = [
+        Comparison("12 partitions", case, case.peer(), alone),
+        Comparison("48 partitions", case._replace(partitions=48), case.peer(), alone),
+        Comparison("beside the count", case, case._replace(job=COUNT), "the count"),
+    ]
+    return LiveRow(f"live-step-{case.job}", comparisons)
 
 
 def _in_both_languages(job: str, partitions: int) -> list[Case]:

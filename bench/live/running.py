@@ -18,11 +18,11 @@ from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka.admin import NewTopic
 
 from bench.applications import PATIENCE_S, ROOT, running
-from bench.live.case import CAPTURE, CAPTURE_ALONE, KAFKA_STREAMS, PATHWAY, Case
+from bench.live.case import CAPTURE, CAPTURE_ALONE, KAFKA_STREAMS, PATHWAY, QUIX, STEPS, Case
 from bench.live.delays import DelayTracker, result_row
 from bench.live.inputs import TopicWriter, Write, database_writer
-from bench.live.workloads import Change, Workload, workload_of
-from bench.peers.installation import kafka_streams_command, pathway_command
+from bench.live.workloads import RECORDS_PER_WRITE, Change, Workload, workload_of
+from bench.peers.installation import kafka_streams_command, pathway_command, quix_command
 from bench.sides import ClientFailed, Usage
 from bench.views.running import cpu_seconds
 from tests.support.brokers.moldau_broker import MoldauBroker
@@ -31,7 +31,6 @@ from tests.support.wire.connection import Wire
 from tests.support.wire.topic_admin import admin_client, wait_until_served
 
 RECORDS_PER_S = 500
-_RECORDS_PER_WRITE = 6  # one write every 12 ms, which does not stay in step with commits every 100 ms
 _LEAD_IN_S = 0.3  # unmeasured input before each round, because the program has been idle
 _RESULT_TIMEOUT_S = 60.0
 _POLL_S = 0.1
@@ -72,7 +71,8 @@ class LiveRun:
         cpu_s = self._cpu_seconds()
         self._send_for(seconds)
         usage = Usage(time.monotonic() - begun_s, self._cpu_seconds() - cpu_s)
-        self._await_results(_RESULT_TIMEOUT_S)
+        self.tracker.measure_until(time.monotonic())
+        self._await_results(_RESULT_TIMEOUT_S, keeps_sending=self.workload.waits_for_time)
         percentiles = quantiles(self.tracker.delays_s, n=100)
         return Sample(percentiles[49] * 1000, percentiles[98] * 1000, usage)
 
@@ -90,10 +90,10 @@ class LiveRun:
 
     def _send_for(self, seconds: float) -> None:
         begun_s = time.monotonic()
-        for number in range(0, int(seconds * RECORDS_PER_S), _RECORDS_PER_WRITE):
+        for number in range(0, int(seconds * RECORDS_PER_S), RECORDS_PER_WRITE):
             while (left_s := begun_s + number / RECORDS_PER_S - time.monotonic()) > 0:
                 self._receive(left_s + 0.001)  # librdkafka rounds down to milliseconds, and would not wait at all
-            self._send([self.workload.next_change() for _ in range(_RECORDS_PER_WRITE)])
+            self._send([self.workload.next_change() for _ in range(RECORDS_PER_WRITE)])
             self._receive(0)
 
     def _send(self, changes: Sequence[Change]) -> None:
@@ -114,13 +114,17 @@ class LiveRun:
             if row := result_row(message.topic().rpartition(".")[2], message.value()):
                 self.tracker.received(row, now_s)
 
-    def _await_results(self, timeout_s: float) -> None:
+    def _await_results(self, timeout_s: float, *, keeps_sending: bool = False) -> None:
+        """Wait until all views are correct. With `keeps_sending`, send more until each measured record has a result.
+
+        A step that waits for event time would otherwise hold its last results until the input has become idle.
+        """
         deadline_s = time.monotonic() + timeout_s
-        while not self.tracker.is_complete():
+        while self.tracker.unanswered if keeps_sending else not self.tracker.is_complete():
             if self._has_exited() or time.monotonic() > deadline_s:
                 differences = self.tracker.differences()
                 raise self._failure(f"{len(differences)} rows are wrong, such as {differences[:3]}")
-            self._receive(_POLL_S)
+            (self._send_for if keeps_sending else self._receive)(_POLL_S)
 
     def _partitions(self, views: Sequence[str]) -> list[TopicPartition]:
         numbers = range(self.case.partitions)
@@ -184,7 +188,8 @@ def loaded_run(broker: MoldauBroker, case: Case, profile: str = "") -> Iterator[
 
 def _create_topics(bootstrap: str, case: Case, workload: Workload) -> None:
     """Create the inputs and outputs. Generated input is not synced, because that would cost a sync for each record."""
-    configs = {view: {"cleanup.policy": "compact"} for view in workload.live_views + workload.quiet_views}
+    policy = "delete" if case.job in STEPS else "compact"
+    configs = {view: {"cleanup.policy": policy} for view in workload.live_views + workload.quiet_views}
     for table in workload.tables:
         configs[table] = {} if case.job == CAPTURE else {"moldau.durability": "page-cache"}
     topics = [NewTopic(case.topic(name), case.partitions, config=config) for name, config in configs.items()]
@@ -198,6 +203,8 @@ def _create_topics(bootstrap: str, case: Case, workload: Workload) -> None:
 def _command(bootstrap: str, case: Case, profile: str) -> list[str]:
     if case.engine == PATHWAY:
         return [*pathway_command("pathway_live.py"), bootstrap, case.job, case.prefix]
+    if case.engine == QUIX:
+        return [*quix_command("quix_live.py"), bootstrap, case.name, case.prefix]
     if case.engine == KAFKA_STREAMS:
         return [*kafka_streams_command(), bootstrap, case.name, case.prefix]
     return [sys.executable, "-m", "bench.live.program", bootstrap, json.dumps(case), profile]

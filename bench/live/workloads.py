@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from bench.live.case import CAPTURE, CAPTURE_ALONE, COUNT, JOIN, QUIET_TABLES, QUIET_VIEWS, VIEWS, Case
+from bench.live.case import CAPTURE, CAPTURE_ALONE, COUNT, JOIN, PROCESSOR, QUIET_TABLES, QUIET_VIEWS, VIEWS, Case
 
 ACCOUNTS = 2_000
 ORDERS = 5_000
 CUSTOMERS = 500
 REGIONS = 50
+TIERS = 5
 QUIET_ROWS = 100
+RECORDS_PER_WRITE = 6  # one write every 12 ms, which does not stay in step with commits every 100 ms
 _STRIDE = 7919  # a prime, so that all keys take turns in a scattered order
 
 
@@ -37,6 +39,7 @@ class Workload(ABC):
     tables: tuple[str, ...]
     live_views: tuple[str, ...]
     quiet_views: tuple[str, ...] = ()
+    waits_for_time = False  # whether the last results appear only when the input has become idle
 
     def __init__(self) -> None:
         self._sums: dict[tuple[str, str], tuple[int, int]] = {}
@@ -93,6 +96,70 @@ class PaymentsAndQuietTables(Payments):
                 yield Change(table, f"row-{amount}", {"region": region, "amount": amount}, results)
 
 
+class RunningTotals(Payments):
+    """Expects each account's count and sum after every payment."""
+
+    waits_for_time = True
+
+
+class NumberedPayments(Workload):
+    """Expects a result with each payment's own number and amount."""
+
+    tables: tuple[str, ...] = ("payments",)
+    live_views = ("by_account",)
+    waits_for_time = True
+
+    def initial_changes(self) -> Iterator[Change]:
+        return (self.next_change() for _ in range(ACCOUNTS))
+
+    def next_change(self) -> Change:
+        account = f"account-{self._next_key(ACCOUNTS)}"
+        number = self._number
+        row = {"id": f"payment-{number}", "account": account, "n": number // ACCOUNTS, "amount": number}
+        return Change("payments", account, row, [ResultRow("by_account", account, self._joined(row), number)])
+
+    def _joined(self, payment: dict[str, Any]) -> int:
+        """Return the field `n` of a payment's result."""
+        return payment["n"]
+
+
+class PaymentsAndTiers(NumberedPayments):
+    """Expects each payment with the tier of its account, from a table that does not change."""
+
+    tables = ("tiers", "payments")
+
+    def initial_changes(self) -> Iterator[Change]:
+        for number in range(ACCOUNTS):
+            yield Change("tiers", f"account-{number}", {"n": number % TIERS}, [])
+        yield from super().initial_changes()
+
+    def _joined(self, payment: dict[str, Any]) -> int:
+        return int(payment["account"].removeprefix("account-")) % TIERS
+
+
+class PaymentsAfterQuotes(NumberedPayments):
+    """Sends a quote shortly before each payment, and expects the payment with the number of that quote."""
+
+    tables = ("quotes", "payments")
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._planned: deque[Change] = deque()
+
+    def initial_changes(self) -> Iterator[Change]:
+        return iter(self._quotes_and_payments(ACCOUNTS))
+
+    def next_change(self) -> Change:
+        if not self._planned:
+            self._planned.extend(self._quotes_and_payments(RECORDS_PER_WRITE))
+        return self._planned.popleft()
+
+    def _quotes_and_payments(self, count: int) -> list[Change]:
+        payments = [NumberedPayments.next_change(self) for _ in range(count)]
+        quotes = [Change("quotes", key, {"payment": row["id"], "n": row["n"]}, []) for _, key, row, _ in payments]
+        return quotes + payments
+
+
 class Orders(Workload):
     """Raises the amount of one order by 1 with each record, so that a sum shows how many records it includes."""
 
@@ -131,7 +198,22 @@ class CapturedOrders(Orders):
         return [ResultRow("orders", order, 1, self._amounts[order])]
 
 
+_WORKLOADS: dict[str, type[Workload]] = {
+    COUNT: Payments,
+    VIEWS: PaymentsAndQuietTables,
+    JOIN: Orders,
+    CAPTURE: Orders,
+    PROCESSOR: RunningTotals,
+    "deduplicate": NumberedPayments,
+    "lookup": PaymentsAndTiers,
+    "topic-lookup": PaymentsAndTiers,
+    "session": NumberedPayments,
+    "sliding": NumberedPayments,
+    "stream-join": PaymentsAfterQuotes,
+    "asof-join": PaymentsAfterQuotes,
+    "over": RunningTotals,
+}
+
+
 def workload_of(case: Case) -> Workload:
-    if case.engine == CAPTURE_ALONE:
-        return CapturedOrders()
-    return {COUNT: Payments, VIEWS: PaymentsAndQuietTables, JOIN: Orders, CAPTURE: Orders}[case.job]()
+    return CapturedOrders() if case.engine == CAPTURE_ALONE else _WORKLOADS[case.job]()

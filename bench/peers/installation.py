@@ -24,9 +24,9 @@ def flink_command() -> list[str]:
     return ["java", *FLINK_JVM, "-cp", f"{_installed(_flink_libraries())}/*", str(HERE / "FlinkJobs.java")]
 
 
-def quix_command() -> list[str]:
-    """Raises ClientFailed if Quix Streams is not installed."""
-    return [str(_installed(_quix_home()) / "bin" / "python"), "-I", str(HERE / "quix_jobs.py")]
+def quix_command(program: str = "quix_jobs.py") -> list[str]:
+    """Return the command that runs a job in Quix Streams. Raise ClientFailed if Quix Streams is not installed."""
+    return [str(_installed(_quix_home()) / "bin" / "python"), "-I", str(HERE / program)]
 
 
 def pathway_command(program: str = "pathway_jobs.py") -> list[str]:
