@@ -2,7 +2,7 @@
 
 Followers send this kind of Fetch whenever only one partition has new records. The generic codec would build five nested
 objects for the request and five for the response. All other requests, including malformed ones, use the generic codec.
-The fast path needs version 15 or later, where a tagged field identifies the follower.
+The fast path supports versions 15 to 18, where a tagged field identifies the follower.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from moldau.core.protocol.messages.fetch import (
 from moldau.core.protocol.primitives import Buffer, uvarint
 
 SINCE = 15
+UNTIL = 18  # A later version may have another layout, so it uses the generic codec until it is tested here.
 ONE = 2  # the compact encoding of an array length of one
 
 # The request's layout: wait time, size limits, isolation level and session; one topic with one partition; `_TRAILER`;
@@ -81,7 +82,7 @@ class SinglePartitionFetchResponse(msgspec.Struct, gc=False):
 def decoder(_cls: type[FetchRequest], version: int) -> Decoder:
     """Build a Fetch decoder that returns a `SinglePartitionFetch` if possible, and otherwise a FetchRequest."""
     generic: Decoder = codec.decoder(FetchRequest, version)
-    if version < SINCE:
+    if not SINCE <= version <= UNTIL:
         return generic
     size = _REQUEST.size
     read = _REQUEST.unpack_from
@@ -134,7 +135,7 @@ def decoder(_cls: type[FetchRequest], version: int) -> Decoder:
 def encoder(version: int) -> Callable[[FetchRequest], bytes]:
     """Build a Fetch request encoder with a fast path for one partition. Its output equals the generic codec's."""
     generic = codec.encoder(FetchRequest, version)
-    if version < SINCE:
+    if not SINCE <= version <= UNTIL:
         return generic
 
     def encode(request: FetchRequest) -> bytes:

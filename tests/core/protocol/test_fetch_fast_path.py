@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol import codec, fetch_fast_path
-from moldau.core.protocol.fetch_fast_path import SINCE, SinglePartitionFetch, encode_response
+from moldau.core.protocol.fetch_fast_path import SINCE, UNTIL, SinglePartitionFetch, encode_response
 from moldau.core.protocol.messages.fetch import (
     FetchableTopicResponse,
     FetchPartition,
@@ -52,7 +52,7 @@ def same(version: int, data: bytes, start: int = 0) -> bool:
     return bool(read(ours, data, start) == read(theirs, data, start))
 
 
-@pytest.mark.parametrize("version", range(SINCE, 19))
+@pytest.mark.parametrize("version", range(SINCE, UNTIL + 1))
 @given(numbers=st.tuples(INT, INT, LONG, INT, LONG, INT), others=st.tuples(INT, INT, INT, INT, INT), epoch=LONG)
 @settings(max_examples=examples(10), deadline=None)
 def test_one_partition_is_read_and_written_as_the_codec_does_it(
@@ -70,7 +70,7 @@ def test_one_partition_is_read_and_written_as_the_codec_does_it(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", range(SINCE, 19))
+@pytest.mark.parametrize("version", range(SINCE, UNTIL + 1))
 @given(seed=st.integers(0, 1 << 32))
 @settings(max_examples=examples(50), deadline=None)
 def test_malformed_bytes_mean_what_they_mean_to_the_codec(version: int, seed: int) -> None:
@@ -110,7 +110,7 @@ def test_other_requests_are_handled_as_by_the_general_codec(version: int) -> Non
         assert same(version, data)
 
 
-@pytest.mark.parametrize("version", range(SINCE, 19))
+@pytest.mark.parametrize("version", range(SINCE, UNTIL + 1))
 @pytest.mark.parametrize("size", [1, 126, 127, 20_000])
 def test_the_response_bytes_equal_those_of_the_general_codec(version: int, size: int) -> None:
     records = bytes(size)
@@ -120,3 +120,9 @@ def test_the_response_bytes_equal_those_of_the_general_codec(version: int, size:
     answer = encode_response(99, ID, 3, (1 << 40, 1 << 39, 17), [records[:5], records[5:]])
     assert answer.sent == size
     assert b"".join(encode(answer)) == b"".join(encode(response)) == codec.encoder(FetchResponse, version)(response)
+
+
+def test_a_version_after_the_last_tested_one_uses_the_general_codec(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fetch_fast_path, "UNTIL", UNTIL - 1)
+    assert fetch_fast_path.decoder(FetchRequest, UNTIL) is codec.decoder(FetchRequest, UNTIL)
+    assert fetch_fast_path.encoder(UNTIL) is codec.encoder(FetchRequest, UNTIL)
