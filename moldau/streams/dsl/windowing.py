@@ -20,7 +20,7 @@ from moldau.streams.dsl.topology import (
     needs_retractions,
 )
 from moldau.streams.dsl.values.schema import ValueType
-from moldau.streams.dsl.windows import ON_RECORD, ON_UPDATE, DynamicWindow, Session, milliseconds
+from moldau.streams.dsl.windows import ON_RECORD, ON_UPDATE, DynamicWindow, Session, Sliding, milliseconds
 
 
 class DynamicWindowNode(AggregatingNode):
@@ -93,7 +93,12 @@ def window_step(source: Step, what: AggregationNode, value: ValueType) -> Step:
     if isinstance(window, DynamicWindow):
         if source.is_updating:
             raise ValueError(f"{what.name} cannot put updated results into {window!r}: write them into a topic first")
-        node = (SessionNode if isinstance(window, Session) else SlidingNode)(what.name, what)
+        if isinstance(window, Session):
+            node = SessionNode(what.name, what)
+        elif isinstance(window, Sliding):
+            node = SlidingNode(what.name, what)
+        else:
+            raise TypeError(f"{type(window).__name__} is not a supported kind of window")
     elif needs_store(source, what):
         node = stored_aggregation(source, what, value)
     else:

@@ -17,7 +17,7 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from moldau.streams.dsl.windows import Calendar, DynamicWindow, FixedWindow, Hopping, Window
+from moldau.streams.dsl.windows import Calendar, DynamicWindow, FixedWindow, Hopping, Tumbling, Window
 from moldau.streams.execution.stream_time import Timestamps
 from moldau.streams.state.time_progress import FUTURE
 
@@ -33,9 +33,12 @@ def assign_panes(window: FixedWindow, grace_ms: int, times: Timestamps, now: Tim
         last = times // window.every_ms
         earlier = last - (np.maximum(times, now - grace_ms) - window.size_ms) // window.every_ms - 1
         return last * window.overlap + earlier, (earlier >= 0) & (now != FUTURE)
-    starts = (
-        _calendar_starts(window, times) if isinstance(window, Calendar) else times // window.size_ms * window.size_ms
-    )
+    if isinstance(window, Tumbling):
+        starts = times // window.size_ms * window.size_ms
+    elif isinstance(window, Calendar):
+        starts = _calendar_starts(window, times)
+    else:
+        raise TypeError(f"{type(window).__name__} is not a supported kind of window")
     return starts, _ends(window, starts) + grace_ms > now
 
 
