@@ -19,6 +19,7 @@ from decimal import Decimal
 from typing import Any
 
 from moldau.streams.dsl.join_results import result_type
+from moldau.streams.dsl.operator_traits import COPIED, TimeWait
 from moldau.streams.dsl.stateless import SelectNode
 from moldau.streams.dsl.stream_joins import JoinOptions, JoinSide, join_name, join_sides, keys_text
 from moldau.streams.dsl.tables import Register
@@ -62,6 +63,9 @@ class AsofJoinNode(OperatorNode):
     # Says for each side whether the compared value must equal the record's timestamp. See `check_event_time`.
     checks_times: Sequence[bool]
 
+    is_row_by_row = True
+    field_origins = COPIED
+
     @property
     def shape(self) -> str:
         """A description of this join, which is stored with its state to detect incompatible edits."""
@@ -69,6 +73,10 @@ class AsofJoinNode(OperatorNode):
         kind = type_of(self.order[0], self.sides[0].value.schema).value
         timed = "" if self.grace_ms is None else " in event time"
         return f"the {self.how} as-of join of {fields} {self._condition_text()} ({kind}){timed}"
+
+    @property
+    def time_wait(self) -> TimeWait:
+        return TimeWait.ALL_SOURCES if self.grace_ms else TimeWait.NONE
 
     def __str__(self) -> str:
         return f"{'left ' if self.how == 'left' else ''}join {self.name}: {self._condition_text()}"

@@ -11,13 +11,14 @@ call.
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Literal, TypedDict
 
 from moldau.streams.dsl.merging import default_name, registered_name
+from moldau.streams.dsl.operator_traits import Metadata, Remembers
 from moldau.streams.dsl.topology import OperatorInput, OperatorNode, Step, add_operator, function_name
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.dsl.windows import milliseconds
@@ -55,6 +56,16 @@ class AsyncNode(OperatorNode):
 
     shape = "records that wait for an async function"
     takes_row_keys = True
+    metadata = Metadata.PASSED
+    remembers = Remembers.NOTHING
+
+    @property
+    def async_kind(self) -> str:
+        return self.kind
+
+    @property
+    def selectors(self) -> Iterable[Any]:
+        return [self.function]
 
     def __str__(self) -> str:
         return f"{self.kind} {function_name(self.function)}: async, {self.concurrency} at a time"

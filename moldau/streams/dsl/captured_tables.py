@@ -7,11 +7,13 @@ not contain. An update may omit an unchanged large value.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from moldau.serialization.changes.renames import DeclaredRename
 from moldau.streams.dsl.merging import registered_name
+from moldau.streams.dsl.operator_traits import Metadata, QueriedRows, Writes
 from moldau.streams.dsl.topology import OperatorInput, OperatorNode, SourceNode, Step, TableSource, add_table
 from moldau.streams.dsl.values.schema import ValueType, value_type
 from moldau.streams.dsl.values.timestamps import TimestampSource
@@ -33,10 +35,27 @@ class CapturedRowsNode(OperatorNode):
     snapshot_wait_ms: int = TableSource.snapshot_wait_ms
 
     state_format = " in the format of version 0.5"
+    metadata = Metadata.STORED
+    writes = Writes.ALL
+    awaits_source_tables = True
+    is_immediate = True
+    stores_topic_rows = True
+    lists_all_rows = True
+    queried_as = QueriedRows()
 
     @property
     def shape(self) -> str:
         return f"the captured rows of {self.topic}"
+
+    @property
+    def captured_table(self) -> TableSource:
+        return TableSource(
+            self.topic, self.row, timestamp=self.timestamp, history_ms=self.history_ms, history_rows=self.history_rows
+        )
+
+    @property
+    def selectors(self) -> Iterable[Any]:
+        return [self.timestamp]
 
     def __str__(self) -> str:
         return f"table {self.name}: from change events"

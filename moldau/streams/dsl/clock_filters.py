@@ -8,6 +8,7 @@ from datetime import datetime
 
 import msgspec
 
+from moldau.streams.dsl.operator_traits import COPIED
 from moldau.streams.dsl.topology import InputNode, OperatorInput, OperatorNode, Step, add_operator
 from moldau.streams.dsl.values.expressions import Expr
 from moldau.streams.dsl.values.schema import ValueType, value_type
@@ -32,6 +33,11 @@ class ClockFilterNode(OperatorNode):
     operator: str
     bound: Expr
     time_lead_ms: int | None = None
+
+    filters_by_clock = True
+    needs_all_partitions = True
+    is_immediate = True
+    field_origins = COPIED
 
     @property
     def expires(self) -> bool:

@@ -4,36 +4,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from moldau.streams.dsl.captured_tables import CapturedRowsNode
-from moldau.streams.dsl.clock_filters import ClockFilterNode
-from moldau.streams.dsl.current_joins import CurrentJoinNode
-from moldau.streams.dsl.keyed_rows import KeyedRowsNode
-from moldau.streams.dsl.materialized import MaterializedNode
-from moldau.streams.dsl.merging import MergeNode
-from moldau.streams.dsl.over.step import OverNode
 from moldau.streams.dsl.plan import ExecutionPlan, task_topic
-from moldau.streams.dsl.sinks import OutputKeysNode
 from moldau.streams.dsl.stateless import RouteNode
-from moldau.streams.dsl.stream_joins import StreamJoinNode
-from moldau.streams.dsl.tables import LatestRowsNode, MatchNode, TableJoinNode
-from moldau.streams.dsl.topology import SinkNode, SourceNode, Step
+from moldau.streams.dsl.topology import AggregationNode, OperatorNode, SinkNode, SourceNode, Step
 from moldau.streams.dsl.windowing import aggregation_of
 
 OUTPUT_BYTES_SETTING = "moldau.step.output.max.bytes"
 STEP_OUTPUT_BYTES = 64 << 20
-
-# These operators emit all results of a row at once. They wait neither for time nor for other input.
-_IMMEDIATE = (
-    CapturedRowsNode,
-    ClockFilterNode,
-    CurrentJoinNode,
-    KeyedRowsNode,
-    LatestRowsNode,
-    MatchNode,
-    MaterializedNode,
-    OutputKeysNode,
-    TableJoinNode,
-)
 
 
 @dataclass(eq=False)
@@ -101,7 +78,7 @@ def emits_each_record(step: Step) -> bool:
     """Return whether a step passes on the results of `emit="record"`, which must not be reduced to net changes."""
     if aggregation := aggregation_of(step):
         return aggregation.group.emits_each
-    passes_on = not step.inputs or isinstance(step.what, MergeNode | OutputKeysNode)
+    passes_on = not step.inputs or (isinstance(step.what, OperatorNode) and step.what.forwards_changes)
     return passes_on and any(map(emits_each_record, _inputs(step)))
 
 
@@ -116,12 +93,6 @@ def _inputs(step: Step) -> list[Step]:
 
 def is_immediate(step: Step) -> bool:
     """Return whether a stateful step's results are complete as soon as it has processed its input."""
-    match step.what:
-        case MergeNode(is_ordered=waits):
-            return not waits or _reads_only_tables(step)
-        case OverNode(is_timed=waits):
-            return not waits
-        case StreamJoinNode(is_eager=is_eager, sides=sides):
-            return is_eager or not any(side.is_outer for side in sides)
-    aggregation = aggregation_of(step)
-    return isinstance(step.what, _IMMEDIATE) or (aggregation is not None and aggregation.group.window is None)
+    if isinstance(what := step.what, OperatorNode):
+        return what.is_immediate or (what.forwards_changes and _reads_only_tables(step))
+    return isinstance(what, AggregationNode) and what.group.window is None

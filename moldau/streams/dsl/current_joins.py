@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from moldau.streams.dsl.join_results import PairCondition, condition_text, pair_condition, result_type
+from moldau.streams.dsl.operator_traits import COPIED
 from moldau.streams.dsl.stream_joins import JoinOptions, JoinSide, join_name, join_sides, keys_text
 from moldau.streams.dsl.tables import Register
 from moldau.streams.dsl.topology import OperatorInput, OperatorNode, Step, add_operator
@@ -27,6 +28,8 @@ class CurrentJoinNode(OperatorNode):
     combine: Callable[[Any, Any], Any]
 
     state_format = " in the format of version 0.5"
+    is_immediate = True
+    field_origins = COPIED
 
     @property
     def shape(self) -> str:

@@ -12,10 +12,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
-from moldau.streams.dsl.materialized import MaterializedNode
+from moldau.streams.dsl.operator_traits import QueriedResults
 from moldau.streams.dsl.sent_results import calls_function
 from moldau.streams.dsl.stateless import SelectNode
-from moldau.streams.dsl.topology import FilterNode, Step
+from moldau.streams.dsl.topology import FilterNode, OperatorNode, Step
 from moldau.streams.dsl.values.field_types import FieldType
 from moldau.streams.dsl.windowing import aggregation_of
 
@@ -80,15 +80,15 @@ def add_direct_view(stored: Step, key: Sequence[str], own_steps: Iterable[str]) 
 
     `key` has the fields of the view's record key. `own_steps` names the stateful steps of the view's query.
     """
-    node = stored.what
+    results = stored.what.queried_as if isinstance(stored.what, OperatorNode) else None
     selection = stored.previous
-    assert isinstance(node, MaterializedNode)
+    assert isinstance(results, QueriedResults)
     assert selection is not None
     assert isinstance(selection.what, SelectNode)
     rekeying = selection.previous
     assert rekeying is not None
     table, *path = _selections_before(rekeying)
-    if table.label not in own_steps or len(node.key_fields) != len(key) or not _has_group_key(table, path, key):
+    if table.label not in own_steps or len(results.key_fields) != len(key) or not _has_group_key(table, path, key):
         return None
     if not all(map(_is_scalar, stored.value.schema.values())):
         return None
@@ -97,7 +97,9 @@ def add_direct_view(stored: Step, key: Sequence[str], own_steps: Iterable[str]) 
         passed = {name: earlier.passed[source] for name, source in passed.items()}
         path.pop()
     columns = ", ".join(name if name == source else f"{name}={source}" for name, source in passed.items())
-    direct = DirectViewNode(passed, {}, extends=False, text=f"view {node.name}: {columns}", key_fields=node.key_fields)
+    direct = DirectViewNode(
+        passed, {}, extends=False, text=f"view {stored.label}: {columns}", key_fields=results.key_fields
+    )
     step = (path[-1] if path else table).then(direct, stored.value)
     (sink,) = stored.next
     step.then(sink.what, sink.value)

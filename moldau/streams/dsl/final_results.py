@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from moldau.streams.dsl.operator_traits import COPIED, Remembers
 from moldau.streams.dsl.topology import AggregationNode, InputNode, OperatorInput, OperatorNode, Step, add_operator
 from moldau.streams.dsl.windows import DynamicWindow
 
@@ -25,6 +26,10 @@ class FinalResultsNode(OperatorNode):
     reader: str
 
     shape = "results that are not final yet"
+    is_row_by_row = True
+    remembers = Remembers.RECENT_ROWS
+    emits_final_results = True
+    field_origins = COPIED
 
     def __str__(self) -> str:
         return f"wait {self.name}: until results are final"

@@ -10,14 +10,19 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.keyed_rows import add_keyed_rows
-from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.stream_joins import JoinOptions, join_streams
 from moldau.streams.dsl.table_lookups import join_computed_table, join_table
 from moldau.streams.dsl.tables import Register, join_tables
-from moldau.streams.dsl.topology import AggregationNode, FilterNode, MapNode, StatelessNode, Step, TableSource
-from moldau.streams.dsl.windowing import DynamicWindowNode
+from moldau.streams.dsl.topology import (
+    FilterNode,
+    MapNode,
+    StatelessNode,
+    Step,
+    TableSource,
+    async_kind,
+)
+from moldau.streams.dsl.windowing import aggregation_of
 
 
 def join_topic(
@@ -83,7 +88,7 @@ def _has_table_rows(step: Step) -> bool:
 
 def _aggregates(step: Step) -> bool:
     """Return whether the step is an aggregation."""
-    return isinstance(step.what, AggregationNode | StoredAggregationNode | DynamicWindowNode)
+    return aggregation_of(step) is not None
 
 
 def _origin(step: Step) -> tuple[Step, bool]:
@@ -92,7 +97,7 @@ def _origin(step: Step) -> tuple[Step, bool]:
     Return that step, and whether a `flat_map` was passed on the way.
     """
     many = False
-    while isinstance(what := step.what, FilterNode | MapNode | StatelessNode | AsyncNode) and step.previous:
-        many |= (isinstance(what, MapNode) and what.many) or (isinstance(what, AsyncNode) and what.kind == "flat_map")
+    while (isinstance(what := step.what, FilterNode | MapNode | StatelessNode) or async_kind(step)) and step.previous:
+        many |= (isinstance(what, MapNode) and what.many) or async_kind(step) == "flat_map"
         step = step.previous
     return step, many

@@ -6,15 +6,21 @@ from collections.abc import Callable, Sequence
 from decimal import Decimal
 
 from moldau.streams.dsl.key_formats import JAVA_NUMBERS
-from moldau.streams.dsl.keyed_rows import KeyedRowsNode
-from moldau.streams.dsl.over.step import OverNode
-from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.stateless import KeyNode
-from moldau.streams.dsl.topology import AggregationNode, FilterNode, MapNode, SourceNode, StatelessNode, Step
+from moldau.streams.dsl.topology import (
+    AggregationNode,
+    FilterNode,
+    MapNode,
+    OperatorNode,
+    SourceNode,
+    StatelessNode,
+    Step,
+)
 from moldau.streams.dsl.values.expression_types import type_of
 from moldau.streams.dsl.values.expressions import Expr
 from moldau.streams.dsl.values.schema import FieldType
 from moldau.streams.dsl.values.value_classes import fields_of_class
+from moldau.streams.dsl.windowing import aggregation_of
 
 # Groups the key types into classes that can match each other. Keys are compared as text, so values of different classes
 # never match. Strings are not listed, because a string can match any class.
@@ -32,9 +38,9 @@ def key_types(step: Step, of_source: Callable[[SourceNode], list[FieldType]] = l
     source = step.previous
     if isinstance(what, SourceNode):
         return of_source(what)
-    if isinstance(what, StoredAggregationNode):
-        what = what.aggregation
-    if source is None or isinstance(what, OverNode):
+    if (aggregation := aggregation_of(step)) and not aggregation.group.has_dynamic_windows:
+        what = aggregation
+    if source is None:
         return []
     if isinstance(what, AggregationNode):
         return list(what.group.kinds.values()) if what.group.by else key_types(source, of_source)
@@ -43,7 +49,9 @@ def key_types(step: Step, of_source: Callable[[SourceNode], list[FieldType]] = l
         return [kind] if kind.family.lower() in _CLASSES else []
     if isinstance(what, StatelessNode):
         return key_types(source, of_source) if what.keeps_key else []
-    keeps_key = step.is_table or isinstance(what, FilterNode | MapNode | KeyedRowsNode)
+    if isinstance(what, OperatorNode):
+        return key_types(source, of_source) if what.keeps_key_types(step) else []
+    keeps_key = step.is_table or isinstance(what, FilterNode | MapNode)
     return key_types(source, of_source) if keeps_key else []
 
 
@@ -93,10 +101,10 @@ def check_key_order(step: Step, key_type: type) -> None:
 
 def _key_names(step: Step) -> list[str]:
     """Return the names of the group fields in a step's keys. Return an empty list if they are unknown."""
-    what = getattr(step.what, "aggregation", step.what)
+    what = aggregation_of(step) or step.what
     if isinstance(what, AggregationNode) and what.group.by:
         return list(what.group.by)
-    if isinstance(what, OverNode):
+    if isinstance(what, OperatorNode) and not what.keeps_key_types(step):
         return []
     keeps_key = what.keeps_key if isinstance(what, StatelessNode) else isinstance(what, FilterNode | MapNode)
     return _key_names(step.previous) if step.previous is not None and (keeps_key or step.is_table) else []

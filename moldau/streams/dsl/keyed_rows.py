@@ -11,6 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from moldau.streams.dsl.merging import default_name, registered_name
+from moldau.streams.dsl.operator_traits import COPIED, Metadata, QueriedRows
 from moldau.streams.dsl.topology import OperatorInput, OperatorNode, Step, add_operator, is_awaited
 from moldau.streams.dsl.values.schema import ValueType
 
@@ -26,6 +27,12 @@ class KeyedRowsNode(OperatorNode):
     is_windowed: bool = False
 
     takes_row_keys = True
+    metadata = Metadata.STORED
+    is_immediate = True
+    is_row_by_row = True
+    lists_all_rows = True
+    queried_as = QueriedRows()
+    field_origins = COPIED
 
     @property
     def shape(self) -> str:
@@ -37,6 +44,9 @@ class KeyedRowsNode(OperatorNode):
         If so, the progress of that table must be tracked.
         """
         return is_awaited(step)
+
+    def keeps_key_types(self, step: Step) -> bool:  # noqa: ARG002
+        return True
 
     def __str__(self) -> str:
         return f"table {self.name}: one row for each key"
@@ -50,3 +60,8 @@ def add_keyed_rows(source: Step, name: str, register: Callable[[str], None]) -> 
     step.is_table = not is_windowed
     step.becomes_final = source.becomes_final
     return step
+
+
+def before_keyed_rows(step: Step) -> Step:
+    """Return the input of a step that `add_keyed_rows` has added. Return any other step itself."""
+    return step.inputs[0].step if isinstance(step.what, KeyedRowsNode) else step

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from moldau.streams.dsl.operator_traits import COPIED, KeyOrigin, QueriedResults, Remembers
 from moldau.streams.dsl.topology import (
     OperatorInput,
     OperatorNode,
@@ -29,6 +30,11 @@ class MaterializedNode(OperatorNode):
     is_keyed: bool
     key_fields: tuple[str, ...]
 
+    is_immediate = True
+    is_row_by_row = True
+    lists_all_rows = True
+    field_origins = COPIED
+
     @property
     def shape(self) -> str:
         return f"the current rows by their {'keys' if self.is_keyed else 'content'}"
@@ -36,6 +42,14 @@ class MaterializedNode(OperatorNode):
     def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
         """Return whether the input table's progress must be tracked, because a later step waits for it."""
         return is_awaited(step)
+
+    @property
+    def queried_as(self) -> QueriedResults:
+        return QueriedResults(self.key_fields, is_by_key=self.is_keyed)
+
+    @property
+    def key_origin(self) -> KeyOrigin:
+        return KeyOrigin.RECORD_KEY if self.is_keyed else KeyOrigin.CONTENT
 
     def __str__(self) -> str:
         return f"table {self.name}: {self.shape}"
@@ -54,9 +68,18 @@ class RecentResultsNode(OperatorNode):
     keep_ms: int
     window_ms: int | None
 
+    remembers = Remembers.RECENT_ROWS
+    key_origin = KeyOrigin.CONTENT
+    field_origins = COPIED
+
     @property
     def shape(self) -> str:
         return f"recent results with {', '.join(f'{name}: {kind.value}' for name, kind in self.row.schema.items())}"
+
+    @property
+    def queried_as(self) -> QueriedResults:
+        keep_ms = None if self.window_ms is None else self.keep_ms
+        return QueriedResults(self.key_fields, window_ms=self.window_ms, keep_ms=keep_ms)
 
     def __str__(self) -> str:
         return f"keep {self.name} for queries"

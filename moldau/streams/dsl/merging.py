@@ -10,6 +10,7 @@ from itertools import count
 
 from moldau.serialization.structs import shapes
 from moldau.streams.dsl.final_results import final_results
+from moldau.streams.dsl.operator_traits import COPIED, Metadata, Remembers
 from moldau.streams.dsl.topology import OperatorInput, OperatorNode, Step, add_operator, checked_name
 from moldau.streams.dsl.values.expression_types import inferred
 from moldau.streams.dsl.values.expressions import Expr, as_expr
@@ -24,6 +25,15 @@ class MergeNode(OperatorNode):
 
     shape = "records to merge"
     takes_row_keys = True
+    metadata = Metadata.PASSED
+    forwards_changes = True
+    remembers = Remembers.NOTHING
+    selectors = ()
+    field_origins = COPIED
+
+    @property
+    def is_immediate(self) -> bool:
+        return not self.is_ordered
 
     def __str__(self) -> str:
         return f"merge {self.name}"
@@ -33,6 +43,11 @@ class MergeNode(OperatorNode):
 class DeduplicationNode(OperatorNode):
     by: str
     within_ms: int
+
+    is_row_by_row = True
+    remembers = Remembers.EFFECTS
+    selectors = ()
+    field_origins = COPIED
 
     @property
     def shape(self) -> str:

@@ -11,14 +11,12 @@ from zlib import crc32
 
 from moldau.client.views.declaration import ViewDeclaration
 from moldau.streams.dsl.async_steps import Lifespan
-from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.column_layout import UNEDITED, ColumnLayout
 from moldau.streams.dsl.direct_views import DirectView, ViewForms
 from moldau.streams.dsl.faust_changelog import FaustChangelog
 from moldau.streams.dsl.row_metadata import check_clock_timestamps
-from moldau.streams.dsl.row_versions import GroupVersionsNode
 from moldau.streams.dsl.sent_results import SentPlan, sent_plans
-from moldau.streams.dsl.table_lookups import TableLookupNode, insert_memory
+from moldau.streams.dsl.table_lookups import insert_memory
 from moldau.streams.dsl.topology import (
     REGISTRY_FORMATS,
     AggregationNode,
@@ -110,9 +108,9 @@ class OperatorPlan:
     @property
     def awaited_topics(self) -> list[str]:
         """The source topics whose end offsets the operator waits for."""
-        if isinstance(self.what, TableLookupNode):
+        if self.what.lookup:
             return list(self.inputs[1].tracked_topics)
-        return self.inputs[0].table_topics if isinstance(self.what, GroupVersionsNode | CapturedRowsNode) else []
+        return self.inputs[0].table_topics if self.what.awaits_source_tables else []
 
 
 StagePlan = TablePlan | JoinPlan | OperatorPlan
@@ -211,7 +209,7 @@ class ExecutionPlan:
             if operator.step.input_count != len(operator.inputs):
                 raise ValueError(f"{name} reads a stream of another app")
         for operator in self.operators.values():
-            if isinstance(operator.what, TableLookupNode):
+            if operator.what.lookup:
                 self._track_sources(operator.inputs[1])
         self.sent = self._sent_plans()
 
@@ -238,7 +236,7 @@ class ExecutionPlan:
         The detour takes a commit. That lets a record find the rows that were written at about the same time, such as
         those of its own transaction, which may become visible a little later.
         """
-        lookups = (stage for stage in self.operators.values() if isinstance(stage.what, TableLookupNode))
+        lookups = (stage for stage in self.operators.values() if stage.what.lookup)
         return {join.waiting for join in self.joins.values()} | {stage.repartition for stage in lookups}
 
     @property

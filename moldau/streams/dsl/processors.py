@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import inspect
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any, Protocol, TypeVar, get_origin
@@ -16,6 +16,7 @@ from typing import Any, Protocol, TypeVar, get_origin
 import msgspec
 
 from moldau.streams.dsl.final_results import final_results
+from moldau.streams.dsl.operator_traits import KeyOrigin, QueriedState, Remembers
 from moldau.streams.dsl.topology import (
     Grouping,
     OperatorInput,
@@ -122,9 +123,22 @@ class ProcessNode(OperatorNode):
     emits: bool
     migrate: Migrations | None = None
 
+    decodes_source_json = True
+    remembers = Remembers.EFFECTS
+    has_user_state = True
+    key_origin = KeyOrigin.GROUP_KEY
+
     @property
     def shape(self) -> str:
         return f"the state of a processor by {self.by}"
+
+    @property
+    def selectors(self) -> Iterable[Any]:
+        return [self.on_record]
+
+    @property
+    def queried_as(self) -> QueriedState:
+        return QueriedState(self.by, self.kinds)
 
     def __str__(self) -> str:
         functions = [function_name(function) for function in (self.on_record, self.on_timer) if function is not None]

@@ -8,12 +8,13 @@ rows can be updated, every aggregate must support retractions.
 from __future__ import annotations
 
 import typing
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any
 
 from moldau.streams.dsl.aggregate_kinds import Algorithm
-from moldau.streams.dsl.topology import TIMELESS, TOTAL, AggregationNode, OperatorNode, Step, is_awaited
+from moldau.streams.dsl.operator_traits import TimeWait
+from moldau.streams.dsl.topology import TIMELESS, TOTAL, AggregationNode, InputNode, OperatorNode, Step, is_awaited
 from moldau.streams.dsl.values.expressions import LiteralExpr
 from moldau.streams.dsl.values.field_annotations import annotation_of, without_none
 from moldau.streams.dsl.values.schema import ValueType, value_type
@@ -25,9 +26,27 @@ class AggregatingNode(OperatorNode):
 
     aggregation: AggregationNode
 
+    closes_in_order = True
+
     @property
     def calls_functions(self) -> bool:
         return self.aggregation.calls_functions
+
+    @property
+    def own_aggregation(self) -> AggregationNode:
+        return self.aggregation
+
+    @property
+    def is_immediate(self) -> bool:
+        return self.aggregation.group.window is None
+
+    @property
+    def time_wait(self) -> TimeWait:
+        return TimeWait.EACH_SOURCE if self.aggregation.group.waits_for_event_time else TimeWait.NONE
+
+    @property
+    def field_origins(self) -> AggregationNode:
+        return self.aggregation
 
     def __str__(self) -> str:
         return str(self.aggregation)
@@ -50,6 +69,9 @@ class StoredAggregationNode(AggregatingNode):
     takes_retractions: bool
     has_event_time: bool
     becomes_final: bool
+
+    lists_all_rows = True
+    has_cell_per_column = True
 
     @property
     def shape(self) -> str:
@@ -87,6 +109,9 @@ class StoredAggregationNode(AggregatingNode):
     def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
         """Return whether a later step needs to know how far the input table of this step has been read."""
         return self.aggregation.group.window is None and is_awaited(step)
+
+    def key_columns(self, sent: InputNode) -> Iterable[str]:  # noqa: ARG002
+        return self.aggregation.columns
 
 
 def needs_store(source: Step, what: AggregationNode) -> bool:

@@ -11,17 +11,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from moldau.streams.dsl.async_steps import AsyncNode
-from moldau.streams.dsl.captured_tables import CapturedRowsNode
-from moldau.streams.dsl.keyed_rows import KeyedRowsNode
-from moldau.streams.dsl.materialized import MaterializedNode
-from moldau.streams.dsl.merging import MergeNode
-from moldau.streams.dsl.over.step import OverNode
-from moldau.streams.dsl.regrouping import StoredAggregationNode
-from moldau.streams.dsl.row_versions import GroupVersionsNode, KeyedVersionsNode, TopicVersionsNode
+from moldau.streams.dsl.operator_traits import Metadata
 from moldau.streams.dsl.stateless import RecordMapNode, RouteNode, SelectNode
-from moldau.streams.dsl.tables import LatestRowsNode, TableJoinNode
-from moldau.streams.dsl.topology import AggregationNode, FilterNode, InputNode, MapNode, StatelessNode, Step
+from moldau.streams.dsl.topology import (
+    AggregationNode,
+    FilterNode,
+    InputNode,
+    MapNode,
+    OperatorNode,
+    StatelessNode,
+    Step,
+)
 from moldau.streams.dsl.values.expressions import Expr, RecordExpr, fields_of
 from moldau.streams.dsl.values.field_types import RECORD_MARK, TYPE_MARK
 
@@ -35,10 +35,6 @@ SOURCE_OFFSET = RecordExpr(f"{RECORD_MARK}offset{TYPE_MARK}int", "record_offset(
 # This is the Kafka record's own timestamp, even if the event time comes from a field.
 SOURCE_TIMESTAMP = RecordExpr(f"{RECORD_MARK}source timestamp{TYPE_MARK}int", "source_timestamp()")
 PACKED_HEADERS = RecordExpr(f"{RECORD_MARK}headers{TYPE_MARK}bytes", "record_headers()")
-
-_STORING = (LatestRowsNode, CapturedRowsNode, KeyedRowsNode, TopicVersionsNode, KeyedVersionsNode)
-_TIMED_BY_CLOCK = (AggregationNode, StoredAggregationNode, TableJoinNode, OverNode, MaterializedNode)
-_PASSING = (AsyncNode, MergeNode)
 
 
 def reads_source_columns(source: Step) -> bool:
@@ -64,7 +60,7 @@ def needs_headers(step: Step) -> bool:
 
 def stored_metadata(table: Step) -> set[str]:
     """Return the metadata columns (timestamp and headers) that a table must store with each row."""
-    return metadata_read_after(table) if table.is_table and isinstance(table.what, _STORING) else set()
+    return metadata_read_after(table) if table.is_table and _metadata_of(table) is Metadata.STORED else set()
 
 
 def metadata_read(step: Step) -> set[str]:
@@ -81,7 +77,7 @@ def metadata_read_after(step: Step) -> set[str]:
     """
     if isinstance(step.what, InputNode):
         operator = step.what.operator
-        return metadata_read_after(operator) if isinstance(operator.what, _STORING + _PASSING) else set()
+        return metadata_read_after(operator) if _metadata_of(operator) in (Metadata.STORED, Metadata.PASSED) else set()
     return {part for following in step.next for part in metadata_read(following) | metadata_read_after(following)}
 
 
@@ -90,7 +86,7 @@ def check_clock_timestamps(table: Step) -> None:
 
     These timestamps are not stored, so that step could not retract a row.
     """
-    if table.is_table and isinstance(table.what, _TIMED_BY_CLOCK):
+    if table.is_table and _metadata_of(table) is Metadata.CLOCK:
         for step in table.next:
             _check_clock_columns(table, step, {TIMESTAMP})
 
@@ -113,7 +109,7 @@ def _check_clock_columns(table: Step, step: Step, columns: set[str]) -> None:
     elif isinstance(what, MapNode | RecordMapNode):
         columns = {TIMESTAMP}
     elif isinstance(what, InputNode):
-        if not isinstance(what.operator.what, _PASSING):
+        if _metadata_of(what.operator) is not Metadata.PASSED:
             return
         step = what.operator
     for following in step.next:
@@ -130,14 +126,16 @@ def selectors_of(step: Step) -> Iterable[object]:
 
 def _columns_read(step: Step) -> set[str]:
     """Return the names of the columns that the step's expressions read."""
-    match step.what:
-        case InputNode(operator=operator, index=index, by=by):
-            node = operator.what.stored if isinstance(operator.what, GroupVersionsNode) else operator.what
-            if isinstance(node, StoredAggregationNode):
-                return set(map(_untyped, node.aggregation.columns))
-            # Include the foreign key of a table join, because the join evaluates it again to retract a left row.
-            return _columns_of(node.on if isinstance(node, TableJoinNode) and index == 0 else by)
+    if isinstance(sent := step.what, InputNode):
+        return set(map(_untyped, sent.receiver.key_columns(sent)))
     return _columns_of(selectors_of(step))
+
+
+def _metadata_of(step: Step) -> Metadata | None:
+    """Return where the metadata of an operator's or an aggregation's results come from, or None for another step."""
+    if isinstance(step.what, OperatorNode):
+        return step.what.metadata
+    return Metadata.CLOCK if isinstance(step.what, AggregationNode) else None
 
 
 def _columns_of(selectors: Iterable[object]) -> set[str]:

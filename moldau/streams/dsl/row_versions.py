@@ -19,7 +19,7 @@ User functions are called twice, once by the original steps and once by the copy
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Any, NamedTuple
@@ -28,14 +28,16 @@ from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.merging import MergeNode, registered_name
+from moldau.streams.dsl.operator_traits import COPIED, Metadata
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.stateless import BranchArm, BranchNode, PeekNode
-from moldau.streams.dsl.tables import ForeignKeyJoinNode, LatestRowsNode, TableJoinNode
+from moldau.streams.dsl.tables import LatestRowsNode, TableJoinNode
 from moldau.streams.dsl.topology import (
     HISTORY,
     HISTORY_ROWS,
     AggregationNode,
     FilterNode,
+    InputNode,
     MapNode,
     OperatorInput,
     OperatorNode,
@@ -43,6 +45,7 @@ from moldau.streams.dsl.topology import (
     Step,
     TableSource,
     add_table,
+    captured_table_of,
 )
 from moldau.streams.dsl.values.timestamps import TimestampSource
 from moldau.streams.dsl.windows import milliseconds
@@ -76,6 +79,9 @@ class RowVersionsNode(OperatorNode):
     table: Step
     stored: StoredAggregationNode
 
+    metadata = Metadata.OWN
+    emits_versions = True
+
     @property
     def shape(self) -> str:
         """A description of this step, which is stored with its state to detect incompatible edits."""
@@ -87,6 +93,10 @@ class RowVersionsNode(OperatorNode):
     @property
     def calls_functions(self) -> bool:
         return self.stored.calls_functions
+
+    @property
+    def field_origins(self) -> AggregationNode:
+        return self.stored.aggregation
 
     def __str__(self) -> str:
         return f"versions {self.name}: of {self.stored.name}, in timestamp order"
@@ -106,6 +116,11 @@ class VersionsNode(OperatorNode):
     history_rows: int
     is_exact: bool = False
 
+    metadata = Metadata.OWN
+    emits_versions = True
+    is_row_by_row = True
+    may_start_empty = True
+
     def __str__(self) -> str:
         return f"versions {self.name}: {self.shape}"
 
@@ -121,14 +136,25 @@ class TopicVersionsNode(VersionsNode):
     timestamp: TimestampSource | None
     is_relayed: bool
 
+    metadata = Metadata.STORED
+    stores_topic_rows = True
+    field_origins = COPIED
+
     @property
     def shape(self) -> str:
         return f"the {'exact ' if self.is_exact else ''}history of {self.topic}"
+
+    @property
+    def selectors(self) -> Iterable[Any]:
+        return [self.timestamp]
 
 
 @dataclass(frozen=True, eq=False)
 class JoinVersionsNode(VersionsNode):
     join: TableJoinNode
+
+    selectors = ()
+    field_origins = COPIED
 
     @property
     def shape(self) -> str:
@@ -139,11 +165,15 @@ class JoinVersionsNode(VersionsNode):
 class KeyedVersionsNode(VersionsNode):
     shape = "the history of a table's rows by their keys"
     takes_row_keys = True
+    metadata = Metadata.STORED
+    field_origins = COPIED
 
 
 @dataclass(frozen=True, eq=False)
 class GroupVersionsNode(VersionsNode):
     stored: StoredAggregationNode
+
+    awaits_source_tables = True
 
     @property
     def shape(self) -> str:
@@ -152,6 +182,13 @@ class GroupVersionsNode(VersionsNode):
     @property
     def calls_functions(self) -> bool:
         return self.stored.calls_functions
+
+    @property
+    def field_origins(self) -> AggregationNode:
+        return self.stored.aggregation
+
+    def key_columns(self, sent: InputNode) -> Iterable[str]:
+        return self.stored.key_columns(sent)
 
 
 class Versions(NamedTuple):
@@ -191,12 +228,10 @@ def topic_table(step: Step) -> Step | None:
     return step if isinstance(step.what, _TOPICS) else None
 
 
-def source_tables(step: Step) -> Iterator[TableSource | CapturedRowsNode]:
+def source_tables(step: Step) -> Iterator[TableSource]:
     """Yield the options of a derived table's source tables. A source table is read directly from a topic."""
-    if isinstance(step.what, CapturedRowsNode):
-        yield step.what
-    elif step.table_source is not None:
-        yield step.table_source
+    if table := captured_table_of(step) or step.table_source:
+        yield table
     elif not step.has_event_time:
         for source in _sources(step):
             yield from source_tables(source)
@@ -204,14 +239,14 @@ def source_tables(step: Step) -> Iterator[TableSource | CapturedRowsNode]:
 
 def computes_versions(step: Step) -> bool:
     """Return whether this step, or a step before it, computes row versions for a lookup."""
-    is_versions = isinstance(step.what, VersionsNode | RowVersionsNode)
+    is_versions = isinstance(step.what, OperatorNode) and step.what.emits_versions
     return is_versions or (step.previous is not None and computes_versions(step.previous))
 
 
 def _sources(step: Step) -> list[Step]:
     """Return the steps that `step` reads. For a foreign-key join, return the two joined tables."""
-    if isinstance(step.what, ForeignKeyJoinNode):
-        return _sources(step.inputs[1].step)
+    if isinstance(step.what, OperatorNode):
+        step = step.what.input_reader(step)
     return [input.step for input in step.inputs] or ([step.previous] if step.previous else [])
 
 

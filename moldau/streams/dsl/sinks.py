@@ -17,6 +17,7 @@ from datetime import timedelta
 from moldau.streams.dsl.key_formats import check_key_format
 from moldau.streams.dsl.key_types import check_key_order
 from moldau.streams.dsl.merging import registered_name
+from moldau.streams.dsl.operator_traits import COPIED, Metadata, Writes
 from moldau.streams.dsl.stateless import FieldsKeyNode, RouteNode, Selector, checked_selector
 from moldau.streams.dsl.topology import (
     REGISTRY_FORMATS,
@@ -67,6 +68,13 @@ class OutputKeysNode(OperatorNode):
     is_routed: bool
 
     takes_row_keys = True
+    metadata = Metadata.OWN
+    writes = Writes.ALL
+    forwards_changes = True
+    is_immediate = True
+    # Its state may lack the rows from before it was added, so a rebuild cannot start from it.
+    may_start_empty = True
+    field_origins = COPIED
 
     @property
     def shape(self) -> str:

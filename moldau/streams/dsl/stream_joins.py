@@ -32,6 +32,7 @@ from moldau.streams.dsl.join_results import (
     result_type,
 )
 from moldau.streams.dsl.merging import registered_name
+from moldau.streams.dsl.operator_traits import COPIED
 from moldau.streams.dsl.topology import (
     REVISE_BYTES,
     REVISE_FOR,
@@ -46,7 +47,7 @@ from moldau.streams.dsl.values.expression_types import inferred
 from moldau.streams.dsl.values.expressions import Expr, as_expr
 from moldau.streams.dsl.values.field_types import DECLARABLE, RECORD_MARK
 from moldau.streams.dsl.values.schema import FieldType, ValueType, type_of
-from moldau.streams.dsl.windowing import SessionNode
+from moldau.streams.dsl.windowing import aggregation_of
 from moldau.streams.dsl.windows import Session, Tumbling, milliseconds
 
 logger = logging.getLogger("moldau.streams")
@@ -181,6 +182,9 @@ class StreamJoinNode(OperatorNode):
     time_side: int | None = None
     output: list[Step] = field(default_factory=list)  # holds the join's step, which is created after this node
 
+    needs_all_partitions = True
+    field_origins = COPIED
+
     @property
     def is_updating(self) -> bool:
         return any(side.is_outer or side.is_updating for side in self.sides)
@@ -216,6 +220,17 @@ class StreamJoinNode(OperatorNode):
         ]
         kinds = [source.value.schema[name] for source, names in zip(self.sides, fields, strict=True) for name in names]
         return fields[side] if all(kind.is_exact for kind in kinds) else None
+
+    @property
+    def is_immediate(self) -> bool:
+        return self.is_eager or not any(side.is_outer for side in self.sides)
+
+    @property
+    def stored_columns(self) -> list[str] | None:
+        left, right = map(self.stored_fields, (0, 1))
+        if left is None or right is None:
+            return None
+        return sorted([*(f"left {name}" for name in left), *(f"right {name}" for name in right)])
 
     def __str__(self) -> str:
         kind = "join" if self.how == "inner" else f"{self.how} join"
@@ -370,9 +385,9 @@ def _warn_of_session_times(node: StreamJoinNode, steps: tuple[Step, Step]) -> No
 
 def _session_delay_ms(step: Step) -> int:
     """Return the time from a session's last record to its result's timestamp, or 0 if `step` has no sessions."""
-    while step.previous is not None and step.previous.label == step.label and not isinstance(step.what, SessionNode):
+    while step.previous is not None and step.previous.label == step.label and not aggregation_of(step):
         step = step.previous
-    window = step.what.aggregation.group.window if isinstance(step.what, SessionNode) else None
+    window = aggregation.group.window if (aggregation := aggregation_of(step)) else None
     return window.gap_ms - 1 if isinstance(window, Session) and not window.at_last_record else 0
 
 

@@ -10,14 +10,15 @@ internal copy of that topic, which keeps old row versions. A `TableLookupNode` i
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any
 
 from moldau.streams.dsl.key_types import check_key_types, key_types
-from moldau.streams.dsl.keyed_rows import KeyedRowsNode
+from moldau.streams.dsl.keyed_rows import before_keyed_rows
 from moldau.streams.dsl.merging import registered_name
+from moldau.streams.dsl.operator_traits import COPIED, Lookup, TimeWait
 from moldau.streams.dsl.row_versions import exact_versions, row_versions, source_tables
 from moldau.streams.dsl.stream_joins import HistoryLimits, JoinOptions, join_key, join_name, join_sides
 from moldau.streams.dsl.topology import (
@@ -78,10 +79,17 @@ class TableLookupNode(OperatorNode):
     has_spans: bool = False
 
     shape = "the versions of a table's rows"
+    lookup = Lookup.VERSIONS
+    is_row_by_row = True
+    field_origins = COPIED
 
     def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
         """Return whether the lookup waits for this input to catch up. It waits for the table, which is input 1."""
         return input == 1
+
+    @property
+    def selectors(self) -> Iterable[Any]:
+        return self.on
 
     def __str__(self) -> str:
         kind = "left join" if self.keeps_unmatched else "join"
@@ -97,6 +105,14 @@ class ExactLookupNode(TableLookupNode):
 
     shape = "the exact versions of a table's rows"
 
+    @property
+    def selectors(self) -> Iterable[Any]:
+        return [self.as_of, *self.on]
+
+    @property
+    def time_wait(self) -> TimeWait:
+        return TimeWait.EACH_SOURCE if self.grace_ms else TimeWait.NONE
+
     def __str__(self) -> str:
         return super().__str__().removesuffix("the record's time") + repr(self.as_of)
 
@@ -106,6 +122,8 @@ class CurrentLookupNode(TableLookupNode):
     """Describes a lookup of the row that a table has when a record is processed. No earlier versions are stored."""
 
     shape = "the current rows of a table"
+    lookup = Lookup.CURRENT
+    is_row_by_row = False
 
     def __str__(self) -> str:
         return super().__str__().removesuffix("the record's time") + "now"
@@ -124,6 +142,8 @@ class JoinedRowsNode(OperatorNode):
     history_ms: int
 
     shape = "joined results that may be retracted"
+    is_row_by_row = True
+    field_origins = COPIED
 
     def __str__(self) -> str:
         return f"keep {self.name} for retractions"
@@ -226,8 +246,7 @@ def _add_lookup(
 
 def _is_filtered(step: Step) -> bool:
     """Return whether a filter lies between `step` and the aggregation that it reads from."""
-    if isinstance(step.what, KeyedRowsNode):
-        step = step.inputs[0].step
+    step = before_keyed_rows(step)
     while step.previous is not None and isinstance(step.what, MapNode | StatelessNode):
         step = step.previous
     return isinstance(step.what, FilterNode)

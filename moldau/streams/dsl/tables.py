@@ -9,7 +9,7 @@ its match are in different partitions:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -18,9 +18,10 @@ import msgspec
 from moldau.streams.dsl.join_results import result_type
 from moldau.streams.dsl.key_types import check_key_types
 from moldau.streams.dsl.merging import registered_name
+from moldau.streams.dsl.operator_traits import COPIED, KeyOrigin, Metadata, QueriedRows
 from moldau.streams.dsl.stream_joins import JoinOptions, join_key
 from moldau.streams.dsl.topology import InputNode, OperatorInput, OperatorNode, SourceNode, Step, add_table
-from moldau.streams.dsl.values.expressions import Expr
+from moldau.streams.dsl.values.expressions import Expr, fields_of
 from moldau.streams.dsl.values.schema import FieldType, ValueType, value_type
 
 _NAME_MAX = 130  # limits the base of a default step name, to leave room for a suffix
@@ -35,6 +36,15 @@ class LatestRowsNode(OperatorNode):
 
     topic: str
     row: ValueType
+
+    metadata = Metadata.STORED
+    is_immediate = True
+    stores_topic_rows = True
+    lists_all_rows = True
+    selectors = ()
+    queried_as = QueriedRows()
+    key_origin = KeyOrigin.RECORD_KEY
+    field_origins = COPIED
 
     @property
     def shape(self) -> str:
@@ -55,6 +65,11 @@ class TableJoinNode(OperatorNode):
     on: Sequence[Expr]
 
     state_format = " in the format of version 0.5"
+    is_immediate = True
+    lists_all_rows = True
+    queried_as = QueriedRows()
+    key_origin = KeyOrigin.RECORD_KEY
+    field_origins = COPIED
 
     @property
     def optional(self) -> tuple[bool, bool]:
@@ -65,12 +80,24 @@ class TableJoinNode(OperatorNode):
     def shape(self) -> str:
         return f"the {self.how} join of tables on {_keys_text(self.on)}"
 
+    @property
+    def selectors(self) -> Iterable[Any]:
+        return self.on
+
+    def key_columns(self, sent: InputNode) -> Iterable[str]:
+        """Return the columns of the foreign key for the left side. The join evaluates it again to retract a row."""
+        return (name for expr in (self.on if sent.index == 0 else sent.by) for name in fields_of(expr))
+
     def __str__(self) -> str:
         return f"{'' if self.how == 'inner' else f'{self.how} '}join {self.name}: tables on {_keys_text(self.on)}"
 
 
 class ForeignKeyJoinNode(TableJoinNode):
     """Describes the last step of a foreign-key join, which combines each left row with its `Match`."""
+
+    def input_reader(self, step: Step) -> Step:
+        """Return the step that finds the matches. It reads both tables, while this step gets encoded right rows."""
+        return step.inputs[1].step
 
 
 @dataclass(frozen=True, eq=False)
@@ -80,10 +107,17 @@ class MatchNode(OperatorNode):
     on: Sequence[Expr]
 
     state_format = " in the format of version 0.5"
+    metadata = Metadata.OWN
+    is_immediate = True
+    field_origins = COPIED
 
     @property
     def shape(self) -> str:
         return f"the matches on {_keys_text(self.on)}"
+
+    @property
+    def selectors(self) -> Iterable[Any]:
+        return self.on
 
     def __str__(self) -> str:
         return f"match {self.name}: on {_keys_text(self.on)}"

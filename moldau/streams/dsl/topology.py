@@ -13,13 +13,24 @@ from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from functools import cached_property
 from itertools import count
-from typing import Any, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 
 from moldau.serialization.changes.renames import DeclaredRename
 from moldau.streams.dsl.aggregates import Aggregate
+from moldau.streams.dsl.operator_traits import (
+    KeyOrigin,
+    Lookup,
+    Metadata,
+    QueriedResults,
+    QueriedRows,
+    QueriedState,
+    Remembers,
+    TimeWait,
+    Writes,
+)
 from moldau.streams.dsl.values.expressions import Expr, fields_of
 from moldau.streams.dsl.values.schema import FieldType, ValueType
-from moldau.streams.dsl.windows import FixedWindow, Window, milliseconds
+from moldau.streams.dsl.windows import DynamicWindow, FixedWindow, Window, milliseconds
 
 KEY_FIELD = "key"
 TOTAL = "all"  # the key of the single group that `group_all` forms
@@ -213,6 +224,16 @@ class Grouping:
         return self.window
 
     @property
+    def has_dynamic_windows(self) -> bool:
+        """Whether the bounds of the windows depend on the records, as those of sessions and sliding windows do."""
+        return isinstance(self.window, DynamicWindow)
+
+    @property
+    def waits_for_event_time(self) -> bool:
+        """Whether the grouping has windows that close by event time."""
+        return self.window is not None and not self.window.by_clock
+
+    @property
     def needs_repartition(self) -> bool:
         """Whether the input must be repartitioned."""
         return bool(self.by) or not self.is_keyed
@@ -363,6 +384,13 @@ class OperatorNode(ABC):
     """Base class of operators: stateful steps whose inputs are repartitioned by key.
 
     `name` identifies the operator's topics and state.
+
+    A kind of operator describes itself by overriding the members below. Other code asks these members, and never tests
+    the node's class. With the defaults, an operator waits for all partitions, depends on every field of its whole
+    input, cannot be queried, and has columns of unknown origin.
+
+    The names of a kind's class and dataclass fields are part of stored fingerprints. So no member is a dataclass field,
+    and no member has the name of a kind's field, whose default it would become.
     """
 
     name: str
@@ -371,6 +399,27 @@ class OperatorNode(ABC):
     # The name of the operator's storage format, or "" for its original format. The name is appended to the stored
     # `shape`, so that older Moldau releases reject state that they cannot read.
     state_format = ""
+
+    # These attributes say how the operator is planned and run.
+    lookup: ClassVar[Lookup | None] = None  # set if the operator looks up rows in a table
+    metadata = Metadata.CLOCK
+    writes = Writes.NET
+    awaits_source_tables = False  # whether it waits for the end offsets of the tables that lead to input 0
+    forwards_changes = False  # whether it passes each change on, and waits at most for other partitions
+    filters_by_clock = False  # whether its results depend on now()
+    needs_all_partitions = False  # whether a partition that appears late can spoil even its immediate results
+    emits_versions = False  # whether it emits the versions of a table's rows for a lookup
+    decodes_source_json = False  # whether it can take a source's JSON without having it decoded first
+    is_row_by_row = False  # whether it runs Python code for each row, even in a large batch
+
+    # These attributes say how its state may be edited and rebuilt.
+    remembers = Remembers.ROWS
+    stores_topic_rows = False  # whether the state is the rows of an input topic, or their versions
+    lists_all_rows = False  # whether the operator's `rows` yields its whole table, so that a rebuild can start there
+    may_start_empty = False  # whether it can be added to an existing program without a rebuild
+    has_user_state = False  # whether a user's functions define its state, and decide when it emits
+    has_cell_per_column = False  # whether an aggregation stores exactly one value for each of its columns
+    emits_final_results = False  # whether the program stops if a result changes after the operator has emitted it
 
     @property
     @abstractmethod
@@ -388,6 +437,83 @@ class OperatorNode(ABC):
     @property
     def calls_functions(self) -> bool:
         return False
+
+    @property
+    def own_aggregation(self) -> AggregationNode | None:
+        """The aggregation whose results the operator emits, if it has one. Queries can read these results."""
+        return None
+
+    @property
+    def captured_table(self) -> TableSource | None:
+        """The table that the operator decodes from a topic's change events, if it does so."""
+        return None
+
+    @property
+    def async_kind(self) -> str:
+        """The stateless step that the operator performs with async calls: "map", "flat_map", "filter", or "" for none.
+
+        An edit avoids rebuilding such an operator, because a rebuild repeats all calls.
+        """
+        return ""
+
+    @property
+    def is_immediate(self) -> bool:
+        """Whether the operator emits all results of a row at once, without waiting for time or for other input."""
+        return False
+
+    @property
+    def time_wait(self) -> TimeWait:
+        """The partitions whose event time the operator's results wait for."""
+        return TimeWait.NONE
+
+    @property
+    def closes_in_order(self) -> bool:
+        """Whether results are emitted in timestamp order, so that the newest one shows the operator's progress."""
+        return False
+
+    def keeps_key_types(self, step: Step) -> bool:
+        """Return whether the keys of the results have the types of the first input's keys."""
+        return step.is_table
+
+    def input_reader(self, step: Step) -> Step:
+        """Return the step whose inputs have the rows behind the operator's results. It is usually `step`, its own."""
+        return step
+
+    def key_columns(self, sent: InputNode) -> Iterable[str]:
+        """Return the columns by which the operator places the rows of an input. A retraction must repeat them."""
+        return (name for expr in sent.by for name in fields_of(expr))
+
+    @property
+    def selectors(self) -> Iterable[Any] | None:
+        """The expressions, field names and functions through which the operator reads the fields of whole values.
+
+        None means that it depends on every field, for example because it identifies a row by its content.
+        """
+        return None
+
+    @property
+    def stored_columns(self) -> list[str] | None:
+        """The names of the input columns in the state, if later steps decide which are stored. An edit may add none."""
+        return None
+
+    @property
+    def queried_as(self) -> QueriedRows | QueriedResults | QueriedState | None:
+        """The form in which queries read the state of an operator without `own_aggregation`, or None if they cannot."""
+        return None
+
+    @property
+    def key_origin(self) -> KeyOrigin:
+        """The input data that the keys of the results may reveal. The console's masks depend on it."""
+        return KeyOrigin.UNKNOWN
+
+    @property
+    def field_origins(self) -> AggregationNode | Mapping[str, Aggregate | None] | None:
+        """The way in which the fields of the results are computed, or None if a field may reveal any input data.
+
+        A mapping has the aggregate of each computed field, or None for a field that reveals no value. All other fields
+        are copies of the input fields with the same names. The console's masks depend on this.
+        """
+        return None
 
 
 # The fields that an operator needs. If they depend on steps that are added later, this is a function that returns them.
@@ -407,10 +533,15 @@ class InputNode:
     groups_nulls: bool = False
 
     @property
+    def receiver(self) -> OperatorNode:
+        """The node of the receiving operator."""
+        assert isinstance(self.operator.what, OperatorNode)
+        return self.operator.what
+
+    @property
     def awaits_table(self) -> bool:
         """Whether the receiving operator needs to know how far the table on this input has been read."""
-        assert isinstance(self.operator.what, OperatorNode)
-        return self.operator.what.awaits_table(self.index, self.operator)
+        return self.receiver.awaits_table(self.index, self.operator)
 
     @property
     def fields(self) -> Sequence[str] | None:
@@ -490,6 +621,26 @@ def steps(roots: list[Step]) -> Iterator[tuple[int, Step]]:
             depth, step = todo.pop()
             yield depth, step
             todo += [(depth + 1, child) for child in reversed(step.next)]
+
+
+def lookup_of(step: Step) -> Lookup | None:
+    """Return the `lookup` of an operator, or None for any other step."""
+    return step.what.lookup if isinstance(step.what, OperatorNode) else None
+
+
+def async_kind(step: Step) -> str:
+    """Return the `async_kind` of an operator, or "" for any other step."""
+    return step.what.async_kind if isinstance(step.what, OperatorNode) else ""
+
+
+def captured_table_of(step: Step) -> TableSource | None:
+    """Return the `captured_table` of an operator, or None for any other step."""
+    return step.what.captured_table if isinstance(step.what, OperatorNode) else None
+
+
+def filters_by_clock(among: Iterable[Step]) -> bool:
+    """Return whether the results of any of these steps depend on now()."""
+    return any(isinstance(step.what, OperatorNode) and step.what.filters_by_clock for step in among)
 
 
 def calls_functions(step: Step) -> bool:

@@ -109,7 +109,7 @@ def window_step(source: Step, what: AggregationNode, value: ValueType) -> Step:
         step.is_table = window is None
         return step
     by = list(what.group.by.values())
-    is_timed = window is not None and not window.by_clock
+    is_timed = what.group.waits_for_event_time
     sent = OperatorInput(source, by, what.fields, is_timed=is_timed, groups_nulls=what.group.has_nulls)
     return add_table(node, value, [sent], has_windows=window is not None)
 
@@ -125,7 +125,7 @@ def late_step(source: Step, group: Grouping) -> Step:
 
 def aggregation_of(step: Step) -> AggregationNode | None:
     """Return the aggregation that a step computes, or None if the step does not aggregate."""
-    what = step.what.aggregation if isinstance(step.what, AggregatingNode) else step.what
+    what = step.what.own_aggregation if isinstance(step.what, OperatorNode) else step.what
     return what if isinstance(what, AggregationNode) else None
 
 

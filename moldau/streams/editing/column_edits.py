@@ -18,7 +18,6 @@ from moldau.streams.aggregation.columns import sole_field
 from moldau.streams.aggregation.partial.partial_aggregates import REMAINDER, UPDATED, Aggregator
 from moldau.streams.dsl.column_layout import UNEDITED, ColumnLayout
 from moldau.streams.dsl.plan import OperatorPlan, TablePlan
-from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.stateless import SelectNode
 from moldau.streams.dsl.topology import AggregationNode, FilterNode, SinkNode, Step
 from moldau.streams.dsl.values.expressions import Expr, fields_of
@@ -35,11 +34,15 @@ _SQL_SUFFIX = re.compile(r"_[0-9a-f]{8}\b")  # SQL names a column after its func
 _CALLS_FUNCTION = re.compile(r"(accumulate|map_columns)\(")
 
 
+def _has_cell_per_column(stage: Stage) -> bool:
+    return isinstance(stage, OperatorPlan) and stage.what.has_cell_per_column
+
+
 def new_layout(stage: Stage) -> ColumnLayout:
     """Return the layout of stored rows for a step that has no state yet. It is empty except for an aggregation."""
     if (what := aggregation_of(stage.step)) is None:
         return UNEDITED
-    if isinstance(stage.what, StoredAggregationNode):
+    if _has_cell_per_column(stage):
         return ColumnLayout(tuple(what.aggregates))
     return ColumnLayout(tuple(part.name for part in Aggregator(what, exact_sums=isinstance(stage, TablePlan)).parts))
 
@@ -87,7 +90,6 @@ class ColumnEdit:
         """Return why the state cannot be kept, or an empty text if it can."""
         old = self._old.shape
         new = self._new.shape
-        node = self._stage.what
         # SQL names a column after its aggregate, so an edited aggregate looks like a removed and an added one.
         if not self._is_comparable or (self.added and self.removed and self._stage.step.label in graph.plan.sql_stages):
             advice = " (count_distinct, quantile and collect use a different kind of state: aggregate them separately)"
@@ -98,7 +100,7 @@ class ColumnEdit:
                 return (
                     f"it holds {name}={text}, and the program needs {self._now[name]} (rename the column to start anew)"
                 )
-        if self.added and isinstance(node, StoredAggregationNode) and node.takes_retractions:
+        if self.added and any(sent.step.is_updating for sent in self._stage.step.inputs):
             return f"{self}, and the new column would subtract input rows that it never counted"
         if _misuses_added(self._stage.step, set(self.added), set(self.kept.values())):
             return f"{self}, and a filter, HAVING or formula would be wrong, as the new column lacks earlier records"
@@ -138,7 +140,7 @@ class ColumnEdit:
 
         If the manifest has no layout, the names are derived from the stored description of the columns.
         """
-        if self._old.layout.cells or isinstance(self._stage.what, StoredAggregationNode):
+        if self._old.layout.cells or _has_cell_per_column(self._stage):
             return self._old.layout.cells or tuple(self._before)
         cells = []
         remainders = list[str | None]()

@@ -17,14 +17,11 @@ from msgspec.msgpack import decode
 from msgspec.structs import replace
 
 from moldau.core.base.errors import ConfigError
-from moldau.streams.dsl.async_steps import AsyncNode
-from moldau.streams.dsl.clock_filters import ClockFilterNode
 from moldau.streams.dsl.plan import JoinPlan
 from moldau.streams.dsl.row_metadata import EVERYTHING, stored_metadata
-from moldau.streams.dsl.row_versions import RowVersionsNode, VersionsNode
-from moldau.streams.dsl.sinks import OutputKeysNode
-from moldau.streams.dsl.topology import Step
-from moldau.streams.dsl.windowing import DynamicWindowNode, aggregation_of
+from moldau.streams.dsl.row_versions import RowVersionsNode
+from moldau.streams.dsl.topology import OperatorNode, Step, async_kind, filters_by_clock
+from moldau.streams.dsl.windowing import aggregation_of
 from moldau.streams.editing.column_edits import ColumnEdit, holders_of_rows
 from moldau.streams.editing.errors import InputRecreated
 from moldau.streams.editing.field_edits import FieldEdits
@@ -244,7 +241,7 @@ class Comparison:
     def needs_upgrade(self) -> bool:
         """Whether the start is prevented only by operators that earlier Moldau releases did not add to programs."""
         stopping = [step.what for step, change in self.stages.items() if change.severity >= Severity.MEANING]
-        are_versions = all(isinstance(node, RowVersionsNode | VersionsNode) for node in stopping)
+        are_versions = all(isinstance(node, OperatorNode) and node.emits_versions for node in stopping)
         return self.saved is None and bool(stopping) and are_versions
 
     @property
@@ -316,7 +313,7 @@ class Comparison:
         """
         old = self.stored.stages.get(step.label)
         new = self.current.stages[step.label]
-        is_edited = isinstance(step.what, AsyncNode) and old is not None and old.used[1] not in ("", new.used[1])
+        is_edited = bool(async_kind(step)) and old is not None and old.used[1] not in ("", new.used[1])
         return is_edited and self.has_waiting_records(self.graph.stages[step])
 
     def check_output_kinds(self) -> None:
@@ -433,7 +430,7 @@ class Comparison:
         if not what:
             return Difference(Severity.UNUSABLE, f"it holds {old.shape}, and the program needs {new.shape}")
         edit = ColumnEdit(stage, what, old, new)
-        emits_each = isinstance(stage.what, DynamicWindowNode) and what.group.emits_each
+        emits_each = what.group.has_dynamic_windows and what.group.emits_each
         has_queue = emits_each and self._may_hold_records(stage.step.label)
         if refusal := edit.refusal(self.graph, lambda: has_queue or self.has_unread_records([stage.repartition])):
             return Difference(Severity.UNUSABLE, refusal)
@@ -473,7 +470,7 @@ class Comparison:
         # A mixture of old and new state would be wrong for both versions of the query.
         if old.logic != new.logic and stage.step.label in self.graph.plan.sql_stages:
             reason = "its query, or a table, schema or function that it reads, has changed"
-            has_clock = any(isinstance(step.what, ClockFilterNode) for step in self.graph.before([stage.step]))
+            has_clock = filters_by_clock(self.graph.before([stage.step]))
             return Difference(Severity.MEANING, reason, _OLD_CLOCK_QUERY if has_clock else _OLD_QUERY)
         if old.logic != new.logic:
             return Difference(Severity.FORWARD, "a function, an option or a step on its stream has changed")
@@ -677,9 +674,9 @@ def _fits(old: str, new: str | None) -> bool:
 def _may_start_empty(step: Step) -> bool:
     """Return whether a step may be added to an existing program without a rebuild.
 
-    This is true for `VersionsNode` and `OutputKeysNode`, two internal operators that earlier Moldau releases did not
-    have. Their state can be built from the rows of existing tables. The exception is a `VersionsNode` that needs record
-    headers, which the tables have not stored.
+    This is true for some internal operators that earlier Moldau releases did not have. Their state can be built from
+    the rows of existing tables, unless it needs record headers, which the tables have not stored.
     """
-    is_filled = isinstance(step.what, VersionsNode) and not stored_metadata(step) - {EVERYTHING}
-    return is_filled or isinstance(step.what, OutputKeysNode)
+    return (
+        isinstance(step.what, OperatorNode) and step.what.may_start_empty and not stored_metadata(step) - {EVERYTHING}
+    )

@@ -10,10 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from moldau.streams.dsl.final_results import FinalResultsNode
-from moldau.streams.dsl.over.step import OverNode
-from moldau.streams.dsl.processors import ProcessNode
-from moldau.streams.dsl.topology import Step
+from moldau.streams.dsl.topology import OperatorNode, Step
 from moldau.streams.dsl.windows import Session
 from moldau.streams.editing.differences import Comparison
 from moldau.streams.editing.program_graph import ANY_TOPIC
@@ -89,7 +86,7 @@ def written_times(topics: Collection[str], comparison: Comparison, storage: Prog
             # Ignore the tasks' committed progress after an interrupted rebuild, which may have deleted some of it.
             frontiers = [] if stored.unfinished else _frontiers(names, comparison)
             time = max((frontier.written for frontier in frontiers), default=UNKNOWN)
-            closes_in_order = step.what.is_timed if isinstance(step.what, OverNode) else grouping_of(step)
+            closes_in_order = step.what.closes_in_order if isinstance(step.what, OperatorNode) else grouping_of(step)
             if time == UNKNOWN and closes_in_order and set(map(graph.task_root, sinks)) == {step}:
                 time = _newest_result(topic, storage) + 1
             if time > times.get(step, 0) and not _has_other_sessions(step, comparison):
@@ -101,7 +98,7 @@ def inexact_results(topic: str, comparison: Comparison, replaced: set[Step]) -> 
     """Yield warnings about how an output's results after a rebuild may conflict with its earlier results."""
     graph = comparison.graph
     for step in sorted(replaced & graph.before(graph.stream_sinks(topic)), key=lambda step: step.number):
-        if isinstance(step.what, ProcessNode) and step in comparison.stages:
+        if isinstance(step.what, OperatorNode) and step.what.has_user_state and step in comparison.stages:
             yield f"if {step.label} now emits later or sooner, results near the restart may be repeated or missing"
         if step.is_updating and step.has_event_time and step in _around_final_results(comparison):
             yield f"the latest results of {step.label} may be repeated, if it waits longer than the old version did"
@@ -125,12 +122,12 @@ def _frontiers(names: Collection[str], comparison: Comparison) -> list[Frontier]
 
 
 def _around_final_results(comparison: Comparison) -> set[Step]:
-    """Return all steps upstream and downstream of a `FinalResultsNode`, which emits only final results.
+    """Return all steps upstream and downstream of an operator that emits only final results.
 
     These steps must not close windows early. Otherwise a later record could change a result that was emitted as final,
     which stops the program.
     """
-    finals = [step for step in comparison.graph.stages if isinstance(step.what, FinalResultsNode)]
+    finals = [stage.step for stage in comparison.graph.plan.operators.values() if stage.what.emits_final_results]
     return comparison.graph.before(finals) | comparison.graph.after(finals)
 
 

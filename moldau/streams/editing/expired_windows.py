@@ -13,12 +13,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from moldau.streams.dsl.clock_filters import ClockFilterNode
-from moldau.streams.dsl.final_results import FinalResultsNode
-from moldau.streams.dsl.materialized import RecentResultsNode
+from moldau.streams.dsl.operator_traits import Remembers
 from moldau.streams.dsl.topology import Step
 from moldau.streams.dsl.windows import FixedWindow, Hopping, Sliding
 from moldau.streams.editing.differences import Comparison
-from moldau.streams.editing.program_graph import following_steps
+from moldau.streams.editing.program_graph import following_steps, remembered_by
 from moldau.streams.editing.scope import RebuildScope
 from moldau.streams.engine.frontiers import frontier_key, grouping_of
 from moldau.streams.operators.clock_filter import has_expired
@@ -51,7 +50,7 @@ def incomplete_until(
             is_complete = until + group.grace_ms < closed
         else:
             remembers = following in graph.stages and step in graph.remembered_inputs(following)
-            is_complete = not remembers or isinstance(following.what, FinalResultsNode | RecentResultsNode)
+            is_complete = not remembers or remembered_by(following) is Remembers.RECENT_ROWS
         yield from incomplete_until(following, until, closed, now_ms, scope) if is_complete else [(following, FUTURE)]
 
 

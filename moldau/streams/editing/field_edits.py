@@ -11,14 +11,12 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
-from moldau.streams.dsl.captured_tables import CapturedRowsNode
-from moldau.streams.dsl.merging import DeduplicationNode
+from moldau.streams.dsl.operator_traits import Remembers
 from moldau.streams.dsl.plan import OperatorPlan
-from moldau.streams.dsl.processors import ProcessNode
-from moldau.streams.dsl.topology import SourceNode, Step
+from moldau.streams.dsl.topology import SourceNode, Step, captured_table_of
 from moldau.streams.editing.field_use import ANY_FIELD, FieldUse
 from moldau.streams.editing.manifest import Manifest, StoredOutput
-from moldau.streams.editing.program_graph import ProgramGraph, Stage, stores_topic_rows
+from moldau.streams.editing.program_graph import ProgramGraph, Stage, remembered_by, stores_topic_rows
 from moldau.streams.editing.severity import MIXED, Difference, Severity
 from moldau.streams.editing.storage import ProgramStorage, whole_topic
 from moldau.streams.operators.processor import processor_states
@@ -69,7 +67,7 @@ class FieldEdits:
         if difference and difference.severity is Severity.UNUSABLE:
             return difference
         difference = self._of_rows(stage.step, difference)
-        if isinstance(stage, OperatorPlan) and isinstance(stage.what, ProcessNode):
+        if isinstance(stage, OperatorPlan) and stage.what.has_user_state:
             return self._of_stored_state(stage, difference) or difference
         return difference
 
@@ -135,7 +133,7 @@ class FieldEdits:
         earlier = self._stored.lacking.get(step.label, {})
         lacking = {path: earlier[path] for path in earlier if path in declared} | gained
         # These steps only buffer their input records, and do not keep them as state.
-        only_waits = isinstance(step.what, ProcessNode | DeduplicationNode)
+        only_waits = remembered_by(step) is Remembers.EFFECTS
         remembered = [] if only_waits else self._graph.remembered_inputs(step)
         inputs = zip(self._graph.inputs[step], new.rows, strict=True)
         held = {ANY_FIELD}.union(*(row for sent, row in inputs if sent in remembered)) if remembered else set()
@@ -151,8 +149,9 @@ class FieldEdits:
         That version did not record which columns it decoded. But they are part of the table's `logic` fingerprint, so
         nothing is missing if every version of the program has had the current fingerprint.
         """
-        assert isinstance(table.what, CapturedRowsNode)
-        if table.what.topic not in self._storage.pinned_topics():
+        source = captured_table_of(table)
+        assert source is not None
+        if source.topic not in self._storage.pinned_topics():
             return False  # a table with declared columns decodes all of them
         if (history := self._storage.manifest_history()) is None:
             return True

@@ -19,15 +19,18 @@ from msgspec import NODEFAULT
 from moldau.serialization.structs.shapes import SCHEMA_DEFAULTS
 from moldau.streams.columnar.computed_field import ComputedField
 from moldau.streams.columnar.row_formats import RowFormat, row_format
-from moldau.streams.dsl.async_steps import AsyncNode
-from moldau.streams.dsl.captured_tables import CapturedRowsNode
-from moldau.streams.dsl.merging import DeduplicationNode, MergeNode
-from moldau.streams.dsl.processors import ProcessNode
-from moldau.streams.dsl.row_versions import JoinVersionsNode, TopicVersionsNode
 from moldau.streams.dsl.stateless import BranchArm, BranchNode, KeyNode, PeekNode, SelectNode
-from moldau.streams.dsl.table_lookups import TableLookupNode
-from moldau.streams.dsl.tables import LatestRowsNode, MatchNode, TableJoinNode
-from moldau.streams.dsl.topology import AggregationNode, FilterNode, InputNode, JoinNode, MapNode, SourceNode, Step
+from moldau.streams.dsl.topology import (
+    AggregationNode,
+    FilterNode,
+    InputNode,
+    JoinNode,
+    MapNode,
+    OperatorNode,
+    SourceNode,
+    Step,
+    captured_table_of,
+)
 from moldau.streams.dsl.values.expressions import Expr, fields_of
 from moldau.streams.dsl.values.field_types import TYPE_MARK
 from moldau.streams.dsl.values.schema import ValueType
@@ -38,12 +41,10 @@ from moldau.worker.fingerprints.type_structure import class_options, field_optio
 
 ANY_FIELD = "*"  # stands for all fields of a dict, or for unknown fields
 
-# The steps below read fields only through the options that `_SELECTORS` lists, such as a filter's `predicate`. All
-# other steps depend on every field, because they write whole values or identify a row by its content.
-_STATELESS = SourceNode | FilterNode | MapNode | KeyNode | BranchNode | BranchArm | PeekNode
-_TABLES = LatestRowsNode | CapturedRowsNode | TableJoinNode | MatchNode | TopicVersionsNode | JoinVersionsNode
-_SELECTIVE = _STATELESS | _TABLES | JoinNode | TableLookupNode | MergeNode | DeduplicationNode | ProcessNode | AsyncNode
-_SELECTORS = ("timestamp", "predicate", "function", "key", "as_of", "on_record")
+# The steps below read fields only through the options that `_SELECTORS` lists, such as a filter's `predicate`. An
+# operator names its own `selectors`. All other steps depend on every field, because they write whole values.
+_SELECTIVE = SourceNode | FilterNode | MapNode | KeyNode | BranchNode | BranchArm | PeekNode | JoinNode
+_SELECTORS = ("timestamp", "predicate", "function", "key")
 # Options of msgspec and pydantic classes that leave the fields independent of each other.
 _HARMLESS_OPTIONS = {"tag", "tag_field", "omit_defaults", "populate_by_name"}
 
@@ -132,7 +133,7 @@ class FieldUse:
 
         If the step takes only some columns from an input, the list for that input is empty.
         """
-        if isinstance(stage.what, CapturedRowsNode):
+        if captured_table_of(stage):
             return [self._fields(stage.value)]
         return [self._fields(sent.value) if _columns(stage, sent) is None else [] for sent in self._graph.inputs[stage]]
 
@@ -141,7 +142,7 @@ class FieldUse:
 
         A table that takes its columns from a capture connector decodes only those that some query reads.
         """
-        if not isinstance(stage.what, CapturedRowsNode) or (form := _declared_table(stage.value.type)) is None:
+        if not captured_table_of(stage) or (form := _declared_table(stage.value.type)) is None:
             return None
         return sorted(name for column, name in form.attributes.items() if column not in form.decoded)
 
@@ -170,7 +171,7 @@ class FieldUse:
     def _read_by(self, step: Step) -> Iterator[str]:
         """Yield the names of the fields that one step reads."""
         what = step.what
-        for sent in [step] if isinstance(what, SourceNode | CapturedRowsNode) else self._graph.inputs[step]:
+        for sent in [step] if isinstance(what, SourceNode) or captured_table_of(step) else self._graph.inputs[step]:
             if not has_independent_fields(sent.value.type):
                 yield from (field.outer for field in self.declared[sent.value.type])
             if (columns := _columns(step, sent)) is not None:
@@ -180,6 +181,8 @@ class FieldUse:
             elif isinstance(what, SelectNode):
                 yield from self._selected(what.computed.values(), sent.value)
                 yield from renamed_fields(what).values()
+            elif isinstance(what, OperatorNode) and what.selectors is not None:
+                yield from self._selected(what.selectors, sent.value)
             elif not isinstance(what, _SELECTIVE):
                 yield from self._names(sent.value)
             elif not (isinstance(what, PeekNode) and step.next):

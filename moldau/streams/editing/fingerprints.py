@@ -25,12 +25,10 @@ from typing import Any, get_origin
 
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.columnar.row_formats import row_format
-from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.captured_tables import captured_row
 from moldau.streams.dsl.final_results import FinalResultsNode
 from moldau.streams.dsl.plan import JoinPlan, OperatorPlan
 from moldau.streams.dsl.stateless import BranchArm, BranchNode, PeekNode, SelectNode
-from moldau.streams.dsl.stream_joins import StreamJoinNode
 from moldau.streams.dsl.topology import (
     AggregationNode,
     InputNode,
@@ -38,6 +36,7 @@ from moldau.streams.dsl.topology import (
     OperatorNode,
     SourceNode,
     Step,
+    async_kind,
     needs_retractions,
 )
 from moldau.streams.dsl.values.column_functions import ColumnFunctionExpr
@@ -100,7 +99,7 @@ class ProgramFingerprints:
         `names` maps the current names of steps to the names under which their state is stored.
         """
         step = stage.step
-        if old.shape.partition(_PLACE)[:2] != _shape(stage).partition(_PLACE)[:2] or old.lacks(_stored_fields(step)):
+        if old.shape.partition(_PLACE)[:2] != _shape(stage).partition(_PLACE)[:2] or old.lacks(_stored_fields(stage)):
             return False
         is_equal = old.logic == _Fingerprints(self, names).logic(step)
         return is_equal or old.used[1] == self.used_by([step], names).logic(step)
@@ -192,8 +191,8 @@ class _Fingerprints:
         meaning = _digest([own, *map(self.meaning, inputs)])
         # An edit before an async step only affects the records that wait in the step. Ignore such an edit, because a
         # rebuild would repeat all async calls.
-        logic = meaning if isinstance(step.what, AsyncNode) and not inputs else self.logic(step)
-        return StoredStage(topics_of(stage), shape, meaning, logic, _stored_fields(step), layout=new_layout(stage))
+        logic = meaning if async_kind(step) and not inputs else self.logic(step)
+        return StoredStage(topics_of(stage), shape, meaning, logic, _stored_fields(stage), layout=new_layout(stage))
 
     def output(self, topic: str) -> tuple[str | None, str]:
         """Return the two fingerprints of an output topic: `StoredOutput.meaning` and `StoredOutput.logic`."""
@@ -258,6 +257,11 @@ def _column_types(steps: Iterable[Step]) -> dict[str, str]:
     return dict(sorted(types))
 
 
+def _stored_fields(stage: Stage) -> list[str] | None:
+    """Return the input columns that a step stores, if later steps decide which. Otherwise return None."""
+    return stage.what.stored_columns if isinstance(stage, OperatorPlan) else None
+
+
 def _shape(stage: Stage) -> str:
     """Return the text that describes the layout of a stage's state."""
     if isinstance(stage, JoinPlan):
@@ -269,16 +273,6 @@ def _shape(stage: Stage) -> str:
     early = " with early results" if sends_early else ""
     place = "" if stage.repartition else _PLACE + stage.source
     return f"{aggregator.shape} from {aggregator.grouping}{early}{place}"
-
-
-def _stored_fields(step: Step) -> list[str] | None:
-    """Return the fields that a join of streams stores. Return None for whole values and for other steps."""
-    if not isinstance(step.what, StreamJoinNode):
-        return None
-    left, right = map(step.what.stored_fields, (0, 1))
-    if left is None or right is None:
-        return None
-    return sorted([*(f"left {name}" for name in left), *(f"right {name}" for name in right)])
 
 
 def _text(value: Any, ignored: frozenset[str], takes: list[Any]) -> str:

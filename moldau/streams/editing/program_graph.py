@@ -5,15 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from functools import cached_property
 
-from moldau.streams.dsl.async_steps import AsyncNode
-from moldau.streams.dsl.captured_tables import CapturedRowsNode
-from moldau.streams.dsl.merging import MergeNode
+from moldau.streams.dsl.operator_traits import Remembers
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan
-from moldau.streams.dsl.row_versions import TopicVersionsNode
 from moldau.streams.dsl.stateless import RouteNode
-from moldau.streams.dsl.table_lookups import TableLookupNode
-from moldau.streams.dsl.tables import LatestRowsNode
-from moldau.streams.dsl.topology import InputNode, JoinNode, SinkNode, SourceNode, Step
+from moldau.streams.dsl.topology import InputNode, JoinNode, OperatorNode, SinkNode, SourceNode, Step, lookup_of
 from moldau.streams.engine.frontiers import grouping_of
 
 Stage = TablePlan | JoinPlan | OperatorPlan
@@ -65,9 +60,9 @@ class ProgramGraph:
         Other inputs are left out, because their records are only buffered. An example is the stream that looks up rows
         in a table.
         """
-        if isinstance(step.what, MergeNode | AsyncNode | JoinNode) and not step.is_table:
+        if remembered_by(step) is Remembers.NOTHING and not step.is_table:
             return []
-        return self.inputs[step][1:] if isinstance(step.what, TableLookupNode) else self.inputs[step]
+        return self.inputs[step][1:] if lookup_of(step) else self.inputs[step]
 
     def before(self, ends: Iterable[Step], stop: Callable[[Step], bool] = lambda _: False) -> set[Step]:
         """Return the given steps and all their upstream steps.
@@ -130,8 +125,15 @@ def stores_topic_rows(step: Step, *, or_versions: bool = False) -> bool:
 
     With `or_versions`, also return True if the step stores each row's history.
     """
-    is_versioned = or_versions and isinstance(step.what, TopicVersionsNode)
-    return is_versioned or isinstance(step.what, LatestRowsNode | CapturedRowsNode)
+    what = step.what
+    return isinstance(what, OperatorNode) and what.stores_topic_rows and (or_versions or not what.emits_versions)
+
+
+def remembered_by(step: Step) -> Remembers:
+    """Return how a stateful step's state depends on the input records that it has processed."""
+    if isinstance(step.what, OperatorNode):
+        return step.what.remembers
+    return Remembers.NOTHING if isinstance(step.what, JoinNode) else Remembers.ROWS
 
 
 def is_updated(step: Step) -> bool:

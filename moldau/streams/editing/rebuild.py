@@ -16,8 +16,8 @@ from hashlib import sha256
 import msgspec
 
 from moldau import __version__
-from moldau.streams.dsl.table_lookups import CurrentLookupNode, TableLookupNode
-from moldau.streams.dsl.topology import Step
+from moldau.streams.dsl.operator_traits import Lookup
+from moldau.streams.dsl.topology import Step, lookup_of
 from moldau.streams.editing.checkpoints import CheckpointEnd, Checkpoints
 from moldau.streams.editing.differences import Comparison
 from moldau.streams.editing.due_results import due_since, inexact_results, is_settled, written_times
@@ -72,7 +72,7 @@ class Rebuild:
             # The earlier versions of a table's rows may be gone, so try again with only its current rows. This gives
             # the same state, provided that the state does not depend on a table lookup.
             current = RebuildScope(comparison.graph, *changed, is_settled=settled, has_versions=False)
-            is_exact = not any(isinstance(step.what, TableLookupNode) for step in current.needing_history())
+            is_exact = not any(map(lookup_of, current.needing_history()))
             if not is_exact or current.seeds == self.scope.seeds:
                 raise
             self._plan(current)
@@ -83,7 +83,7 @@ class Rebuild:
             yield "closed windows whose records have expired stay in old outputs, but queries and new outputs lack them"
         if not self.scope.has_versions:
             yield "a table's topic has lost its old row versions, so older records look up the table's current rows"
-        if lookups := [step for step in self.scope.needing_history() if isinstance(step.what, CurrentLookupNode)]:
+        if lookups := [step for step in self.scope.needing_history() if lookup_of(step) is Lookup.CURRENT]:
             graph = self.scope.graph
             later = graph.after(lookups)
             outputs = sorted(topic for topic in self.scope.table_outputs if later.intersection(graph.sinks[topic]))

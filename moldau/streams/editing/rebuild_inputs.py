@@ -11,10 +11,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from moldau.streams.dsl.operator_traits import Lookup
 from moldau.streams.dsl.plan import JoinPlan
 from moldau.streams.dsl.stateless import SelectNode
-from moldau.streams.dsl.table_lookups import CurrentLookupNode, TableLookupNode
-from moldau.streams.dsl.topology import FilterNode, JoinNode, Step
+from moldau.streams.dsl.topology import FilterNode, JoinNode, Step, lookup_of
 from moldau.streams.editing.differences import Comparison
 from moldau.streams.editing.errors import HistoryMissing
 from moldau.streams.editing.program_graph import clock_option, topic_read_by
@@ -63,8 +63,8 @@ def find_history(
     history = History()
     needed = scope.needing_history()
     _reject_clocks(scope)
-    joins = (step for step in needed if isinstance(step.what, JoinNode | TableLookupNode))
-    lookups = graph.before(step for step in joins if not isinstance(step.what, CurrentLookupNode))
+    joins = (step for step in needed if isinstance(step.what, JoinNode) or lookup_of(step) is Lookup.VERSIONS)
+    lookups = graph.before(joins)
     for step in sorted(filter(topic_read_by, scope.running), key=lambda reader: reader.number):
         topic = topic_read_by(step)
         is_table = reads_table(step)

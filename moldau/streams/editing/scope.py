@@ -11,14 +11,10 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.plan import JoinPlan, OperatorPlan
 from moldau.streams.dsl.row_metadata import stored_metadata
-from moldau.streams.dsl.sinks import OutputKeysNode
-from moldau.streams.dsl.table_lookups import TableLookupNode
-from moldau.streams.dsl.topology import JoinNode, Step
+from moldau.streams.dsl.topology import JoinNode, Step, lookup_of
 from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph, stores_topic_rows, topic_read_by, topics_of
-from moldau.streams.operators.factory import OPERATORS
 
 
 class RebuildScope:
@@ -118,7 +114,7 @@ class RebuildScope:
         self.running = needed - self.seeds
         # A lookup needs earlier versions of rows. The tables before it store only current rows, so the rebuild cannot
         # start from them.
-        versioned = graph.before(step for step in needed if isinstance(step.what, TableLookupNode))
+        versioned = graph.before(filter(lookup_of, needed))
         self._versioned |= {step for step in versioned if self.has_versions or not stores_topic_rows(step)}
         topics = set(self.topics)
         for step, stage in graph.stages.items():
@@ -134,8 +130,4 @@ class RebuildScope:
             return False
         if stored_metadata(step):  # the step's headers or timestamps are needed, but `rows()` omits them
             return False
-        # Do not start from an `OutputKeysNode` or an async step. Their state may lack the rows from before an upgrade.
-        if isinstance(stage, OperatorPlan):
-            kind = type(stage.what)
-            return step.is_table and hasattr(OPERATORS[kind], "rows") and kind not in (OutputKeysNode, AsyncNode)
-        return step.is_table
+        return step.is_table and (not isinstance(stage, OperatorPlan) or stage.what.lists_all_rows)

@@ -5,7 +5,8 @@ from __future__ import annotations
 import zlib
 from typing import NamedTuple
 
-from moldau.streams.dsl.topology import AggregationNode, Grouping, SourceNode, Step
+from moldau.streams.dsl.topology import Grouping, SourceNode, Step
+from moldau.streams.dsl.windowing import aggregation_of
 from moldau.streams.dsl.windows import FixedWindow
 from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
@@ -56,5 +57,4 @@ def frontier_key(name: str) -> str:
 
 def grouping_of(step: Step) -> Grouping | None:
     """Return the grouping of any kind of aggregation, or None for another step."""
-    what = getattr(step.what, "aggregation", step.what)
-    return what.group if isinstance(what, AggregationNode) else None
+    return what.group if (what := aggregation_of(step)) else None

@@ -93,7 +93,7 @@ class MissingFields:
 
 def _searches_for(step: Step) -> list[_FieldSearch]:
     """Return the checks for missing fields in an aggregation's dict input. Each undeclared field gets one check."""
-    node = getattr(step.what.operator.what, "aggregation", None) if isinstance(step.what, InputNode) else step.what
+    node = step.what.receiver.own_aggregation if isinstance(step.what, InputNode) else step.what
     if not isinstance(node, AggregationNode) or not node.of.schema.is_open:
         return []
     schema = node.of.schema

@@ -35,7 +35,6 @@ from moldau.streams.columnar.frames import cells, constant_column, drop_columns,
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.owners import Owners, split_batch
 from moldau.streams.columnar.serde import ValueSerde
-from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.direct_views import DirectViewNode
 from moldau.streams.dsl.sent_results import SentPlan, ignores_old_values
 from moldau.streams.dsl.sinks import TOPIC_END, EncodeNode
@@ -59,10 +58,10 @@ from moldau.streams.dsl.topology import (
     JoinNode,
     LateNode,
     MapNode,
-    OperatorNode,
     SinkNode,
     StatelessNode,
     Step,
+    async_kind,
     calls_functions,
     needs_old_values,
     needs_retractions,
@@ -87,7 +86,6 @@ from moldau.streams.tracing.batch_calls import run_step
 
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}")
 _RECEIVERS = (AggregationNode, JoinNode, InputNode, SinkNode, RouteNode)
-_STATELESS = (FilterNode, MapNode, StatelessNode, AsyncNode)
 
 
 class StepRunner:
@@ -127,7 +125,7 @@ class StepRunner:
         """Run the steps after `step` on its output `batch`."""
         if step.is_updating:
             rejections.mark_old_values(batch.frame)
-        self._root_frame = None if isinstance(step.what, _STATELESS) else batch.frame
+        self._root_frame = None if _is_stateless(step) else batch.frame
         if self.sent and not isinstance(step.what, JoinNode):
             self._run_with_sent_results(step, batch, rejections)
         else:
@@ -353,19 +351,23 @@ def _settled(batch: ColumnBatch, step: Step) -> ColumnBatch:
 
     The output of a stateful step is returned unchanged, because it already has these marks.
     """
-    is_stateless = isinstance(step.what, _STATELESS)
-    return with_removals(batch, step) if is_stateless else batch
+    return with_removals(batch, step) if _is_stateless(step) else batch
+
+
+def _is_stateless(step: Step) -> bool:
+    """Return whether a step transforms each record on its own, as a filter, a map or an async step does."""
+    return isinstance(step.what, FilterNode | MapNode | StatelessNode) or bool(async_kind(step))
 
 
 def _handed_over(batch: ColumnBatch, receiver: Step) -> ColumnBatch:
     """Prepare the column ROW_KEY for a stateful step. Drop the column if the step does not need it."""
     if ROW_KEY not in batch.frame.columns:
         return batch
-    operator = receiver.what.operator.what if isinstance(receiver.what, InputNode) else None
+    operator = receiver.what.receiver if isinstance(receiver.what, InputNode) else None
     # An async step orders changes only per key, so the current key must be part of the row's identity.
-    if isinstance(operator, AsyncNode):
+    if operator and operator.async_kind:
         return with_row_keys(batch)
-    is_needed = isinstance(operator, OperatorNode) and operator.takes_row_keys
+    is_needed = operator and operator.takes_row_keys
     return batch if is_needed else batch.having(drop_columns(batch.frame, ROW_KEY))
 
 

@@ -9,10 +9,8 @@ from __future__ import annotations
 import logging
 from itertools import chain
 
-from moldau.streams.dsl.asof_joins import AsofJoinNode
-from moldau.streams.dsl.over.step import OverNode
-from moldau.streams.dsl.table_lookups import ExactLookupNode
-from moldau.streams.dsl.topology import Step
+from moldau.streams.dsl.operator_traits import TimeWait
+from moldau.streams.dsl.topology import OperatorNode, Step
 from moldau.streams.editing.program_graph import ProgramGraph
 from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.engine.frontiers import grouping_of
@@ -30,9 +28,11 @@ def warn_of_held_windows(engine: StreamEngine) -> None:
     graph = ProgramGraph(engine.plan)
     times = engine.partition_times()
     lags: dict[Partition, int] = {}
-    for step in filter(_waits_for_event_time, graph.stages):
+    for step in graph.stages:
+        if (wait := _time_wait(step)) is TimeWait.NONE:
+            continue
         sources = [times[source] for source in graph.before([step]).intersection(times) if not source.is_table]
-        if isinstance(step.what, AsofJoinNode):  # compare across both sides, because each waits for the other
+        if wait is TimeWait.ALL_SOURCES:
             sources = [list(chain.from_iterable(sources))]
         for partitions in filter(None, sources):
             oldest, place = min(partitions)
@@ -47,11 +47,8 @@ def warn_of_held_windows(engine: StreamEngine) -> None:
             )
 
 
-def _waits_for_event_time(step: Step) -> bool:
-    match step.what:
-        case OverNode(window=window, grace_ms=grace_ms):
-            return window is not None or bool(grace_ms)
-        case AsofJoinNode(grace_ms=waits_ms) | ExactLookupNode(grace_ms=waits_ms):
-            return bool(waits_ms)
+def _time_wait(step: Step) -> TimeWait:
+    if isinstance(step.what, OperatorNode):
+        return step.what.time_wait
     group = grouping_of(step)
-    return group is not None and group.window is not None and not group.window.by_clock
+    return TimeWait.EACH_SOURCE if group and group.waits_for_event_time else TimeWait.NONE

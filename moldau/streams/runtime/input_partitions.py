@@ -15,11 +15,9 @@ from confluent_kafka import KafkaException
 
 from moldau.client.config import Connection
 from moldau.core.base.errors import ErrorCode, KafkaError
-from moldau.streams.dsl.clock_filters import ClockFilterNode
 from moldau.streams.dsl.consistency import is_immediate
 from moldau.streams.dsl.plan import ExecutionPlan
-from moldau.streams.dsl.stream_joins import StreamJoinNode
-from moldau.streams.dsl.topology import Step
+from moldau.streams.dsl.topology import OperatorNode, Step
 
 logger = logging.getLogger("moldau.streams")
 
@@ -76,7 +74,8 @@ class PartitionWatch:
 
 def _needs_all_partitions(step: Step) -> bool:
     """Return whether a stateful step could give a wrong final result if it learned of a partition late."""
-    return step.has_event_time or not is_immediate(step) or isinstance(step.what, ClockFilterNode | StreamJoinNode)
+    is_sensitive = isinstance(step.what, OperatorNode) and step.what.needs_all_partitions
+    return step.has_event_time or not is_immediate(step) or is_sensitive
 
 
 def more_partitions(topics: list[str]) -> KafkaError:

@@ -24,7 +24,7 @@ from moldau.client.model import EARLIEST
 from moldau.client.net.tls_renewal import TlsWatch
 from moldau.core.base.errors import ErrorCode
 from moldau.streams.columnar.batch_table import indexed_batches
-from moldau.streams.dsl.clock_filters import ClockFilterNode
+from moldau.streams.dsl.topology import filters_by_clock
 from moldau.streams.dsl.windowing import early_interval_of
 from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.errors import RepartitionedRecordsLost
@@ -117,7 +117,7 @@ class WorkerSession:
         self._reader.stops_at_new_history = True  # the next session checks and restores the state again
         self.forced_epoch = 0  # the leader epoch of the latest forced promotion; it is committed with the offsets
         self._feeder = RecordFeeder(worker, self._commit_before_compiling)
-        self._follows_clock = any(isinstance(step.what, ClockFilterNode) for step in worker.plan.steps)
+        self._follows_clock = filters_by_clock(worker.plan.steps)
         self._has_early_results = any(map(early_interval_of, worker.plan.steps))
         self._engine: StreamEngine
         self._barrier: TableBarrier

@@ -29,12 +29,9 @@ from moldau.client.pipeline.reports import (
 )
 from moldau.security.acl import AclOperation
 from moldau.streams.dsl.aggregate_kinds import Algorithm, Takes
-from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.drawing import graph
-from moldau.streams.dsl.materialized import RecentResultsNode
+from moldau.streams.dsl.operator_traits import QueriedResults, QueriedState
 from moldau.streams.dsl.plan import ExecutionPlan, TablePlan
-from moldau.streams.dsl.processors import ProcessNode
-from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.sent_results import calls_function
 from moldau.streams.dsl.topology import (
     REDUCED,
@@ -49,14 +46,13 @@ from moldau.streams.dsl.topology import (
     SinkNode,
     SourceNode,
     Step,
+    async_kind,
     has_function,
 )
 from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.values.field_types import TYPE_MARK
-from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.editing.program_graph import ProgramGraph, topics_of
 from moldau.streams.engine.frontiers import grouping_of
-from moldau.streams.operators.factory import ROW_BY_ROW
 from moldau.streams.runtime.cuts.barrier import NO_CUTS
 from moldau.streams.runtime.guarantee import consistency, long_steps, spare_consistency
 from moldau.streams.runtime.process_pool import ProcessPool
@@ -210,13 +206,14 @@ def _why_row_by_row(step: Step) -> str:
     """Return why a step never works on whole columns, or an empty string if it can."""
     if has_function(step.what) or calls_function(step):
         return "calls a Python function"
-    if isinstance(step.what, AsyncNode):
+    if async_kind(step):
         return "awaits a call for each record; its time omits the waiting"
     if isinstance(step.what, SourceNode) and isroutine(step.what.timestamp):
         return "calls a Python function for each timestamp"
     if (group := grouping_of(step)) is not None and group.emits_each:
         return "emits a result for each record"
-    return "updates its state for each row" if type(step.what) in ROW_BY_ROW else ""
+    is_row_by_row = isinstance(step.what, OperatorNode) and step.what.is_row_by_row
+    return "updates its state for each row" if is_row_by_row else ""
 
 
 def described(plan: ExecutionPlan) -> ProgramReport:
@@ -291,17 +288,18 @@ def _operator_table(plan: ExecutionPlan, table: QueriedTable) -> TableReport:
     if view := plan.direct_views.get(table.name):
         groups = plan.tables.get(view.table.label) or plan.operators[view.table.label]
         return structs.replace(report, changelog=groups.changelog)
-    if isinstance(what, ProcessNode):
-        return structs.replace(report, fields={KEY_COLUMN: sorted(set(re.findall(r"\w[\w.]*", what.by)))})
-    if isinstance(what, RecentResultsNode):
-        return structs.replace(report, window_ms=what.window_ms)
-    if not isinstance(what, StoredAggregationNode | DynamicWindowNode):
+    assert isinstance(what, OperatorNode)
+    if isinstance(form := what.queried_as, QueriedState):
+        return structs.replace(report, fields={KEY_COLUMN: sorted(set(re.findall(r"\w[\w.]*", form.by)))})
+    if isinstance(form, QueriedResults):
+        return structs.replace(report, window_ms=form.window_ms)
+    if (aggregation := what.own_aggregation) is None:
         return report
     return structs.replace(
         report,
         times=[WINDOW_START, WINDOW_END] if table.windowing is Windowing.DYNAMIC else [],
-        window_ms=what.aggregation.group.fixed_window.size_ms if table.windowing is Windowing.FIXED else None,
-        fields=_input_fields(what.aggregation),
+        window_ms=aggregation.group.fixed_window.size_ms if table.windowing is Windowing.FIXED else None,
+        fields=_input_fields(aggregation),
     )
 
 

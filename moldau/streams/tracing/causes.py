@@ -26,6 +26,7 @@ from moldau.streams.columnar.headers import last_values
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.dsl.join_results import LEFT, RIGHT
 from moldau.streams.dsl.topology import Step
+from moldau.streams.dsl.windowing import aggregation_of
 from moldau.streams.dsl.windows import Calendar, FixedWindow, Tumbling, Window
 from moldau.streams.tracing.columns import traces_of, with_traces
 from moldau.streams.tracing.memory import Entry, TraceMemory
@@ -165,8 +166,7 @@ class ResultCauses:
 
 def window_of(step: Step) -> Window | None:
     """Return the window of any kind of aggregation."""
-    window: Window | None = getattr(step.what, "aggregation", step.what).group.window  # type: ignore[union-attr]
-    return window
+    return what.group.window if (what := aggregation_of(step)) else None
 
 
 def _start(window: FixedWindow, last: int) -> int:

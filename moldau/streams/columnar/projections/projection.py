@@ -20,7 +20,6 @@ from moldau.streams.columnar.columns import DTYPES
 from moldau.streams.columnar.computed_field import timestamp_fields
 from moldau.streams.columnar.projections.projection_protocol import SEARCHED_RECORDS, Columns, unusual_indexes
 from moldau.streams.columnar.records import ValueSpans, arrow_column
-from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.topology import JSON, FilterNode, InputNode, SourceNode, Step, fields_read_after
 from moldau.streams.dsl.values.expressions import Expr, fields_of
 from moldau.streams.dsl.values.field_annotations import without_none
@@ -214,7 +213,7 @@ def _fields_before_processors(step: Step) -> list[str] | None:
     names: list[str] = []
     for following in step.next:
         what = following.what
-        if isinstance(what, InputNode) and isinstance(what.operator.what, ProcessNode):
+        if isinstance(what, InputNode) and what.receiver.decodes_source_json:
             names += (name for expr in what.by for name in fields_of(expr))
             continue
         later = _fields_before_processors(following)

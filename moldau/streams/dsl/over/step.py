@@ -19,6 +19,8 @@ from fractions import Fraction
 from functools import cached_property, reduce
 from typing import NamedTuple
 
+from moldau.streams.dsl.aggregates import Aggregate
+from moldau.streams.dsl.operator_traits import TimeWait, Writes
 from moldau.streams.dsl.over.frames import UNBOUNDED, Bounds, Offset, Reach
 from moldau.streams.dsl.over.functions import RANKS, SortKey, WindowFunction, ascending
 from moldau.streams.dsl.topology import TIMELESS, OperatorInput, OperatorNode, Step, add_table, checked_name, is_awaited
@@ -62,6 +64,8 @@ class OverNode(OperatorNode):
     takes_retractions: bool
     grace_ms: int
     revise_ms: int
+
+    writes = Writes.REPEATED
 
     @property
     def is_ordered_by_time(self) -> bool:
@@ -157,6 +161,25 @@ class OverNode(OperatorNode):
         This is needed if a later join must wait until the table is up to date.
         """
         return not self.is_timed and is_awaited(step)
+
+    @property
+    def is_immediate(self) -> bool:
+        return not self.is_timed
+
+    @property
+    def time_wait(self) -> TimeWait:
+        return TimeWait.EACH_SOURCE if self.window is not None or self.grace_ms else TimeWait.NONE
+
+    @property
+    def closes_in_order(self) -> bool:
+        return self.is_timed
+
+    @property
+    def field_origins(self) -> Mapping[str, Aggregate | None]:
+        return {name: function.aggregate for name, function in self.functions.items()}
+
+    def keeps_key_types(self, step: Step) -> bool:  # noqa: ARG002
+        return False
 
     def __str__(self) -> str:
         return f"over {self.name}: {self._text()}"

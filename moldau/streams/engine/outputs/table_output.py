@@ -19,13 +19,12 @@ from moldau.streams.columnar.binary import last_indexes
 from moldau.streams.columnar.frames import cells, take_rows
 from moldau.streams.columnar.owners import Owners, owners_of, split_batch
 from moldau.streams.columnar.serde import ValueSerde
-from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.direct_views import DirectViewNode
-from moldau.streams.dsl.over.step import OverNode
+from moldau.streams.dsl.operator_traits import Writes
 from moldau.streams.dsl.row_metadata import stored_metadata
 from moldau.streams.dsl.sinks import OutputKeysNode
 from moldau.streams.dsl.stateless import RouteNode
-from moldau.streams.dsl.topology import AggregationNode, SinkNode, Step, calls_functions, steps
+from moldau.streams.dsl.topology import AggregationNode, OperatorNode, SinkNode, Step, calls_functions, steps
 from moldau.streams.engine.frontiers import grouping_of
 from moldau.streams.engine.outputs.held_rows import HeldRecord, HeldRow, HeldRows
 from moldau.streams.engine.removed_rows import TARGET
@@ -62,7 +61,8 @@ class TableOutput:
             step.what: step for _, step in steps([table]) if isinstance(step.what, SinkNode | RouteNode)
         }
         group = grouping_of(table)
-        self._may_repeat = isinstance(table.what, OverNode) or bool(group and group.ttl_ms)
+        writes = table.what.writes if isinstance(table.what, OperatorNode) else Writes.NET
+        self._may_repeat = writes is Writes.REPEATED or bool(group and group.ttl_ms)
         # A direct view is the only output of its aggregation, so the view's rows decide what has changed.
         views = (step for _, step in steps([table]) if isinstance(step.what, DirectViewNode))
         self._compared = next(
@@ -70,7 +70,7 @@ class TableOutput:
         )
         self._has_old_rows = not isinstance(self._compared.what, AggregationNode)
         # A captured table writes each of its changes, and rows that share a key must not replace each other.
-        self._keeps_all = isinstance(table.what, CapturedRowsNode | OutputKeysNode)
+        self._keeps_all = writes is Writes.ALL
         # Equal rows give equal records, unless a function or a row's metadata has a part in them.
         self._compares_values = not calls_functions(self._compared) and not stored_metadata(table)
 

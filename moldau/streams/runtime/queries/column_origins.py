@@ -5,7 +5,7 @@ When in doubt, it reports too many fields rather than too few.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec import inspect as mi
 
@@ -14,15 +14,10 @@ from moldau.streams.columnar.computed_field import timestamp_fields
 from moldau.streams.columnar.row_formats import row_format
 from moldau.streams.dsl.aggregate_kinds import Takes
 from moldau.streams.dsl.aggregates import Aggregate
-from moldau.streams.dsl.async_steps import AsyncNode
-from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.direct_views import DirectViewNode
-from moldau.streams.dsl.materialized import MaterializedNode, RecentResultsNode
-from moldau.streams.dsl.over.step import OverNode
-from moldau.streams.dsl.processors import ProcessNode
+from moldau.streams.dsl.operator_traits import KeyOrigin
 from moldau.streams.dsl.row_metadata import TIMESTAMP
 from moldau.streams.dsl.stateless import FieldsKeyNode, KeyNode, RecordMapNode, SelectNode
-from moldau.streams.dsl.tables import ForeignKeyJoinNode, LatestRowsNode, TableJoinNode
 from moldau.streams.dsl.topology import (
     WINDOW_END,
     WINDOW_START,
@@ -33,11 +28,13 @@ from moldau.streams.dsl.topology import (
     SourceNode,
     Step,
     TableSource,
+    captured_table_of,
 )
 from moldau.streams.dsl.values.expressions import Expr, fields_of, record_key
 from moldau.streams.dsl.values.field_types import RECORD_MARK, TYPE_MARK
 from moldau.streams.dsl.values.schema import FieldType, ValueType, value_type
 from moldau.streams.dsl.values.value_classes import is_model
+from moldau.streams.dsl.windowing import aggregation_of
 from moldau.streams.editing.program_graph import ProgramGraph
 from moldau.streams.runtime.queries.queried_tables import KEY_COLUMN, column_names
 
@@ -53,9 +50,8 @@ def table_origins(graph: ProgramGraph, table: Step) -> dict[str, ColumnOrigin]:
 
     The entry "*" applies to all unlisted columns, such as the fields of a dict.
     """
-    what = getattr(table.what, "aggregation", table.what)
     fields = {column: name for name, column in column_names(table.value).items()}
-    if isinstance(what, AggregationNode):
+    if what := aggregation_of(table):
         fields |= {name: _GROUP + name for name in what.group.kinds}
         fields |= dict.fromkeys((WINDOW_START, WINDOW_END) if what.group.window else (), TIMESTAMP)
     origins = {column: column_origin(graph, table, name) for column, name in {KEY_COLUMN: RECORD_KEY, **fields}.items()}
@@ -79,18 +75,15 @@ def column_origin(graph: ProgramGraph, table: Step, field: str) -> ColumnOrigin:
             continue
         seen.add(place)
         what = step.what
-        inputs = graph.inputs[step]
-        # The join's second input holds encoded rows, so follow the right table itself instead.
-        if isinstance(what, ForeignKeyJoinNode):
-            inputs = [inputs[0], graph.inputs[graph.inputs[inputs[1]][0]][1]]
+        inputs = graph.inputs[what.input_reader(step) if isinstance(what, OperatorNode) else step]
         if isinstance(what, SourceNode):
             _add_source(origin, what, step.value, name)
             continue
-        if isinstance(what, CapturedRowsNode):
-            if _has(what.row, name):
-                _add_source(origin, graph.plan.stream_of(step), what.row, name)
+        if captured := captured_table_of(step):
+            if _has(captured.value, name):
+                _add_source(origin, graph.plan.stream_of(step), captured.value, name)
             if name == TIMESTAMP:
-                pending += [(step, timed) for timed in timestamp_fields(what.timestamp)]
+                pending += [(step, timed) for timed in timestamp_fields(captured.timestamp)]
             continue
         joined = [what.table] if isinstance(what, JoinNode) else []
         for earlier in _input_fields(step, name, [*(sent.value for sent in inputs), *(side.value for side in joined)]):
@@ -135,11 +128,8 @@ def _add_source(origin: ColumnOrigin, source: SourceNode | TableSource, value: V
 
 def _input_fields(step: Step, name: str, inputs: list[ValueType]) -> Iterable[str]:
     """Return the input fields from which a step computes its field `name`, or `[_ANYTHING]` if they are unknown."""
-    what = getattr(step.what, "stored", step.what)  # treat the versions of a table like the table itself
-    what = getattr(what, "aggregation", what)
-    if isinstance(what, ProcessNode) and name == RECORD_KEY:
-        return [field for sent in step.inputs for expr in sent.by or [record_key()] for field in _read_by(expr)]
-    if isinstance(what, ProcessNode | AsyncNode | RecordMapNode):
+    what = step.what.field_origins if isinstance(step.what, OperatorNode) else step.what
+    if isinstance(what, RecordMapNode) or (what is None and name != RECORD_KEY):
         return [_ANYTHING]
     if name.startswith(RECORD_MARK):
         return _key_fields(step) if name == RECORD_KEY else [name]
@@ -147,8 +137,8 @@ def _input_fields(step: Step, name: str, inputs: list[ValueType]) -> Iterable[st
         return [what.passed.get(name, _ANYTHING)]
     if isinstance(what, SelectNode):
         return _read_by(what.computed[name]) if name in what.computed else _with_parents(what.passed.get(name, name))
-    if isinstance(what, OverNode) and name in what.functions:
-        return _aggregated(what.functions[name].aggregate)
+    if isinstance(what, Mapping) and name in what:
+        return _aggregated(what[name])
     if isinstance(what, AggregationNode):
         if name.removeprefix(_GROUP) in what.group.kinds and (name.startswith(_GROUP) or not what.reduces):
             return _read_by(what.group.by.get(name.removeprefix(_GROUP), record_key()))
@@ -175,11 +165,14 @@ def _key_fields(step: Step) -> Iterable[str]:
         return [what.passed[field] for field in what.key_fields]
     if isinstance(what, FieldsKeyNode):
         return [name for field in what.fields for name in _with_parents(field)]
-    if isinstance(what, MaterializedNode | RecentResultsNode):
-        return [RECORD_KEY] if isinstance(what, MaterializedNode) and what.is_keyed else step.value.schema
-    is_stateless = not isinstance(what, OperatorNode | AggregationNode)
-    is_table = isinstance(what, LatestRowsNode | TableJoinNode)
-    keeps_key = is_table or (is_stateless and getattr(what, "keeps_key", True))
+    if not isinstance(what, OperatorNode):
+        keeps_key = not isinstance(what, AggregationNode) and getattr(what, "keeps_key", True)
+    elif what.key_origin is KeyOrigin.GROUP_KEY:
+        return [field for sent in step.inputs for expr in sent.by or [record_key()] for field in _read_by(expr)]
+    elif what.key_origin is KeyOrigin.CONTENT:
+        return step.value.schema
+    else:
+        keeps_key = what.key_origin is KeyOrigin.RECORD_KEY
     return [RECORD_KEY if keeps_key else _ANYTHING]
 
 

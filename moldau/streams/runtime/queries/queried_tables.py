@@ -23,18 +23,12 @@ from moldau.serialization.changes.payloads import UNREADABLE
 from moldau.streams.columnar.keys import group_key
 from moldau.streams.columnar.row_formats import row_format
 from moldau.streams.columnar.serde import key_of
-from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.direct_views import DirectView, DirectViewNode
 from moldau.streams.dsl.key_types import has_number_keys
-from moldau.streams.dsl.keyed_rows import KeyedRowsNode
-from moldau.streams.dsl.materialized import MaterializedNode, RecentResultsNode
+from moldau.streams.dsl.operator_traits import QueriedResults, QueriedRows, QueriedState
 from moldau.streams.dsl.plan import ExecutionPlan, OperatorPlan, TablePlan
-from moldau.streams.dsl.processors import ProcessNode
-from moldau.streams.dsl.regrouping import StoredAggregationNode
-from moldau.streams.dsl.tables import LatestRowsNode, TableJoinNode
 from moldau.streams.dsl.topology import Grouping
 from moldau.streams.dsl.values.schema import FieldType, ValueType
-from moldau.streams.dsl.windowing import DynamicWindowNode
 
 Row = dict[str, Any]
 KEY_COLUMN = "_key"  # holds the key if a table's rows do not contain it
@@ -210,7 +204,7 @@ def _grouped_table(
 ) -> QueriedTable:
     """Describe an aggregation, whichever engine computes it."""
     fixed = Windowing.NONE if group.window is None else Windowing.FIXED
-    windowing = Windowing.DYNAMIC if isinstance(plan.what, DynamicWindowNode) else fixed
+    windowing = Windowing.DYNAMIC if group.has_dynamic_windows else fixed
     place = (plan.what.name, plan.changelog, topic, bool(plan.repartition))
     kinds = group.kinds
     return QueriedTable(*place, list(kinds.values()), list(kinds), {**columns, **kinds}, windowing, group.has_nulls)
@@ -221,16 +215,16 @@ def _operator_table(plan: OperatorPlan) -> QueriedTable | None:
     what = plan.what
     names = column_names(plan.step.value)
     columns = {names[name]: kind for name, kind in plan.step.value.schema.items()}
-    if isinstance(what, MaterializedNode | RecentResultsNode):
-        return _results_table(plan, what, columns, [names[name] for name in what.key_fields])
-    if isinstance(what, StoredAggregationNode | DynamicWindowNode):
-        return _grouped_table(plan, plan.repartition, what.aggregation.group, columns)
+    if isinstance(queried := what.queried_as, QueriedResults):
+        return _results_table(plan, queried, columns, [names[name] for name in queried.key_fields])
+    if what.own_aggregation:
+        return _grouped_table(plan, plan.repartition, what.own_aggregation.group, columns)
     place = what.name, plan.changelog, plan.repartition, True
     if (form := row_format(plan.step.value.type)) is not None:
         columns = {column: kind for column, kind in columns.items() if column in form.decoded}
-    if isinstance(what, CapturedRowsNode | LatestRowsNode | TableJoinNode | KeyedRowsNode) and plan.step.is_table:
+    if isinstance(queried, QueriedRows) and plan.step.is_table:
         return QueriedTable(*place, [FieldType.STR], [], columns, has_number_keys=has_number_keys(plan.step))
-    return QueriedTable(*place, list(what.kinds), [], {}) if isinstance(what, ProcessNode) else None
+    return QueriedTable(*place, list(queried.kinds), [], {}) if isinstance(queried, QueriedState) else None
 
 
 def column_names(value: ValueType) -> dict[str, str]:
@@ -240,21 +234,19 @@ def column_names(value: ValueType) -> dict[str, str]:
 
 
 def _results_table(
-    plan: OperatorPlan, what: MaterializedNode | RecentResultsNode, columns: Mapping[str, FieldType], key: list[str]
+    plan: OperatorPlan, results: QueriedResults, columns: Mapping[str, FieldType], key: list[str]
 ) -> QueriedTable:
     """Describe the table in which `materialize` or `keep_recent` stores results."""
-    is_by_key = isinstance(what, MaterializedNode) and what.is_keyed
-    keep_ms = what.keep_ms if isinstance(what, RecentResultsNode) and what.window_ms is not None else None
     return QueriedTable(
-        what.name,
+        plan.what.name,
         plan.changelog,
         topic=plan.repartition,
-        is_by_key=is_by_key,
+        is_by_key=results.is_by_key,
         keys=[columns[name] for name in key] or [FieldType.STR],
         key_columns=key,
         columns=columns,
-        windowing=Windowing.NONE if keep_ms is None else Windowing.FIXED,
+        windowing=Windowing.NONE if results.keep_ms is None else Windowing.FIXED,
         has_nulls=bool(key),
         hides_key=not key and KEY_COLUMN not in columns,
-        keep_ms=keep_ms,
+        keep_ms=results.keep_ms,
     )
