@@ -58,6 +58,7 @@ class AsyncNode(OperatorNode):
     takes_row_keys = True
     metadata = Metadata.PASSED
     remembers = Remembers.NOTHING
+    lists_all_rows = False  # Its state may lack the rows from before an upgrade.
 
     @property
     def async_kind(self) -> str:

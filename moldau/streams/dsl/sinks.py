@@ -72,7 +72,7 @@ class OutputKeysNode(OperatorNode):
     writes = Writes.ALL
     forwards_changes = True
     is_immediate = True
-    # Its state may lack the rows from before it was added, so a rebuild cannot start from it.
+    lists_all_rows = False  # Its state may lack the rows from before an upgrade.
     may_start_empty = True
     field_origins = COPIED
 
