@@ -59,6 +59,8 @@ class Step(NamedTuple):
     @property
     def is_timeless(self) -> bool:
         """Whether the results may lack an event time, so that no window can follow."""
+        if self.kind == "asof_join":
+            return self.options["grace"] is None
         return self.options.get("order") == "value" or self.options.get("query") in ("first_row", "lag")
 
 

@@ -6,6 +6,7 @@ import gc
 import logging
 import os
 import pickle
+import signal
 import subprocess
 import sys
 import traceback
@@ -14,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 _REPOSITORY = Path(__file__).parents[3]
+_CALL_CPU_S = {"plain": 30, "kernels": 600}  # a call that takes longer is assumed to loop forever
 
 
 class RunFailed(Exception):
@@ -70,13 +72,16 @@ def _serve(source: str, mode: str) -> None:
     assert Path(moldau.__file__).parent.parent == Path(source), f"imported {moldau.__file__} instead of {source}"
     warnings.simplefilter("ignore", UserWarning)  # the state of some queries grows without bound
     logging.getLogger().addHandler(logging.NullHandler())
+    # The engine could report an ordinary exception as the failure of a record, and continue.
+    signal.signal(signal.SIGVTALRM, signal.default_int_handler)
     responses = sys.stdout.buffer
     sys.stdout = sys.stderr  # a `print` in the engine must not damage a response
     while sys.stdin.buffer.peek(1):
         function, arguments = pickle.load(sys.stdin.buffer)
+        signal.setitimer(signal.ITIMER_VIRTUAL, _CALL_CPU_S[mode])
         try:
             response = getattr(runner, function)(*arguments), ""
-        except Exception:
+        except (Exception, KeyboardInterrupt):
             response = None, traceback.format_exc()
         pickle.dump(response, responses)
         responses.flush()
