@@ -38,23 +38,10 @@ EXCEPTIONS = {
     "editing/expired_windows.py": {"ClockFilterNode"},
     # The placeholder for this node's `reader` is part of the stored format of fingerprints.
     "editing/fingerprints.py": {"FinalResultsNode"},
+    # These two kinds have their own subclasses of the engine's writer, which an operator must not import.
+    "engine/stages/builder.py": {"CapturedRowsNode", "RecentResultsNode"},
     # The output holds this operator's records under the original keys that only this operator reports.
     "engine/outputs/table_output.py": {"OutputKeysNode"},
-}
-
-# TEMPORARY: these files are being moved to the contract, and may test any class until then. Do not add to this list.
-NOT_YET_MOVED = {
-    "editing/replay_engine.py",
-    "engine/engine.py",
-    "engine/operator_task.py",
-    "engine/operator_traces.py",
-    "engine/shuffle.py",
-    "engine/stages/builder.py",
-    "engine/stages/operator_stage.py",
-    "operators/combinations.py",
-    "operators/row_results.py",
-    "operators/row_versions.py",
-    "runtime/queries/queried_partitions.py",
 }
 
 
@@ -112,7 +99,7 @@ def test_only_a_kinds_own_modules_test_its_class() -> None:
     unexpected = [
         f"{file}:{line} {name}"
         for file, line, name in foreign_class_tests()
-        if name not in EXCEPTIONS.get(file, ()) and file not in NOT_YET_MOVED
+        if name not in EXCEPTIONS.get(file, ())
     ]
     assert unexpected == []
 

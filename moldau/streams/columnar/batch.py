@@ -20,7 +20,7 @@ import numpy.typing as npt
 import polars as pl
 
 from moldau.streams.columnar.columns import DTYPES, field_column, to_column
-from moldau.streams.columnar.frames import QUERY_ROWS, are_same, set_columns, take_rows
+from moldau.streams.columnar.frames import QUERY_ROWS, are_same, set_columns, stacked, take_rows
 from moldau.streams.columnar.headers import last_values
 from moldau.streams.columnar.json_cells import ROWS_MIN, cell_class, parsed_cells
 from moldau.streams.dsl.values.field_types import RECORD_MARK, TYPE_MARK
@@ -248,7 +248,11 @@ def field_columns(frame: pl.DataFrame) -> list[str]:
 
 def concat_rows(frames: list[pl.DataFrame]) -> pl.DataFrame:
     """Concatenate frames of records. Some frames may lack an optional column, such as CHANGE."""
-    joined = frames[0] if len(frames) == 1 else pl.concat(frames, how="diagonal")
+    joined = frames[0]
+    if len(frames) > 1:
+        names = joined.columns
+        is_alike = all(frame.columns == names for frame in frames)
+        joined = stacked(frames) if is_alike else pl.concat(frames, how="diagonal")
     if CHANGE in joined.columns and joined[CHANGE].null_count():
         return joined.with_columns(pl.col(CHANGE).fill_null(int(ChangeKind.INSERT)))
     return joined

@@ -17,7 +17,6 @@ from contextlib import closing
 from dataclasses import dataclass, replace
 
 from moldau.core.protocol.partitioner import partition_of
-from moldau.streams.aggregation.stored.stored_aggregation import StoredAggregation
 from moldau.streams.columnar.records import RecordColumns, from_lists
 from moldau.streams.dsl.plan import JoinPlan
 from moldau.streams.dsl.stateless import RouteNode
@@ -36,11 +35,8 @@ from moldau.streams.engine.engine import Partition
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.execution.error_handling import Headers, OffsetCallback, RecordWriter
 from moldau.streams.execution.stream_time import EngineClock
-from moldau.streams.operators.joins.table_lookup import TableLookupOperator
-from moldau.streams.operators.processor import ProcessOperator
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.memory_budget import MemoryBudget
-from moldau.streams.state.processor_state import WALL_TIMERS
 from moldau.streams.state.time_progress import FUTURE, UNKNOWN
 
 _UNREAD = TaskProgress(0, "", {})
@@ -143,9 +139,9 @@ class Replay:
         for table, ranges in logs:
             self._replay_stored(table, ranges)
         self._replay_streams(history.streams, stored)
-        for (name, _), task in engine.operators.items():
-            if isinstance(task.operator, ProcessOperator) and any(task.operator.states.due(WALL_TIMERS, FUTURE, 1)):
-                raise HistoryMissing(f"{name} sets wall-clock timers, and there is no record of which have fired")
+        for task in engine.operators.values():
+            if problem := task.state.replay_problem():
+                raise HistoryMissing(problem)
 
     def finish(
         self, stored: Mapping[Partition, TaskProgress], written: Mapping[Step, int], since: Mapping[str, int | None]
@@ -253,8 +249,7 @@ class Replay:
         """
         for step in filter(self._scope.running.__contains__, self._scope.graph.stages):
             for task in self.engine.operators.values():
-                if task.plan.step is step and isinstance(task.operator, TableLookupOperator | StoredAggregation):
-                    task.operator.finish_replay()
+                if task.plan.step is step and task.state.finish_replay():
                     self.engine.wake(task)
             if step in written:
                 self.engine.advance(step, written[step], since)

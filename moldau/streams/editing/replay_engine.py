@@ -8,11 +8,9 @@ from itertools import islice
 
 import polars as pl
 
-from moldau.streams.aggregation.session_sliding.base import DynamicWindows
 from moldau.streams.columnar.batch import CHANGE, KEY, STREAM_TIME, TIME, ChangeKind, ColumnBatch
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.plan import OperatorPlan, TablePlan, task_topic
-from moldau.streams.dsl.stream_joins import StreamJoinNode
 from moldau.streams.dsl.topology import SourceNode, Step
 from moldau.streams.editing.replay_store import ReplayStore
 from moldau.streams.editing.seeded_rows import timeless_rows
@@ -83,9 +81,12 @@ class ReplayEngine(StreamEngine):
 
     def wake(self, task: OperatorTask) -> None:
         """Make the next commit run an operator's task, even without input."""
+        self._stage_of(task).wake(task.partition)
+
+    def _stage_of(self, task: OperatorTask) -> OperatorStage:
         stage = self._stages[task.plan.repartition]
         assert isinstance(stage, OperatorStage)
-        stage.wake(task.partition)
+        return stage
 
     def begin_streams(self) -> None:
         """Switch all source tasks from reading tables to reading streams."""
@@ -127,10 +128,10 @@ class ReplayEngine(StreamEngine):
         self._since = since
         for (name, _), table in self.tables.items():
             if name == step.label:
-                table.least_closing = _closing_time(step, None, written)
+                table.least_closing = written + table.aggregator.what.group.grace_ms
         for (name, _), task in self.operators.items():
             if name == step.label:
-                task.times.least_closing = _closing_time(step, task.operator, written)
+                task.times.least_closing = self._stage_of(task).operator.closing_time(written)
                 self.wake(task)
 
     def source_times(self, place: Partition, stored: str) -> str:
@@ -170,8 +171,8 @@ class ReplayEngine(StreamEngine):
         stage = self._builder.operator(table)
         stage.open(partition, "", logs)
         with closing(stage.tasks[partition]) as task:
-            assert isinstance(task.operator, QueryableOperator)
-            pairs = task.operator.rows(0)
+            assert isinstance(task.state, QueryableOperator)
+            pairs = task.state.rows(0)
             while page := list(islice(pairs, _SEED_ROWS)):
                 keys, values = zip(*page, strict=True)
                 yield timeless_rows(keys, values, table.step.value)
@@ -219,16 +220,6 @@ class ReplayEngine(StreamEngine):
             batch = batch.having(batch.frame.filter(pl.col(STREAM_TIME) >= self._since[step]))
             self.newest[step] = int(batch.frame[STREAM_TIME].to_numpy().max(initial=self.newest.get(step, UNKNOWN)))
         return batch if step in self._running and len(batch) else None
-
-
-def _closing_time(step: Step, operator: object, time: int) -> int:
-    """Return the time that a step's input must reach for the step to emit all results before `time`."""
-    if isinstance(operator, DynamicWindows):
-        return operator.closing_time(time)
-    if isinstance(join := step.what, StreamJoinNode):
-        waiting = (index for index, side in enumerate(join.sides) if side.is_outer and not join.is_eager)
-        return max((int(join.bound.closing(side, time - 1)) + 1 for side in waiting), default=UNKNOWN)
-    return time + (getattr(grouping_of(step) or step.what, "grace_ms", None) or 0)
 
 
 def _relayed(batch: ColumnBatch) -> pl.DataFrame:

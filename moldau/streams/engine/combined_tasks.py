@@ -1,24 +1,25 @@
-"""Runs an operator once for the rows of several partitions. The state stays in the stores of the partitions."""
+"""Runs a `PartitionOperator` once for the rows of several partitions, whose stores keep the state."""
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import repeat
-from typing import NamedTuple, cast
+from typing import cast
 
 import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import KEY
-from moldau.streams.columnar.owners import Owners
-from moldau.streams.engine.operator_services import OperatorServices
+from moldau.streams.columnar.owners import Owners, owner_at
+from moldau.streams.engine.operator_services import StoreServices
 from moldau.streams.engine.operator_task import OperatorTask
 from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.execution.error_handling import ErrorPolicy
-from moldau.streams.execution.operator import GROUP_KEY, InputProgress, Sender
-from moldau.streams.operators.combinations import Combination
-from moldau.streams.operators.factory import create_operator
+from moldau.streams.execution.input_rows import InputRows, Sender
+from moldau.streams.execution.operator import GROUP_KEY, InputProgress, Operator, PartitionOperator
+from moldau.streams.execution.source_offsets import InputOffsets
+from moldau.streams.execution.step_kind import Combination
 from moldau.streams.operators.ordered_buffer import whole_updates
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.routed_store import RoutedStore
@@ -26,22 +27,12 @@ from moldau.streams.state.routed_store import RoutedStore
 _ALL_ROWS = 1 << 30
 
 
-class InputRows(NamedTuple):
-    """Rows that an operator has received, with the partitions that own them."""
-
-    sender: Sender
-    frame: pl.DataFrame
-    owners: Owners
-
-    def part(self, at: slice) -> InputRows:
-        return InputRows(self.sender, self.frame[at], self.owners if isinstance(self.owners, int) else self.owners[at])
-
-
-class CombinedTasks(OperatorServices):
+class CombinedTasks(StoreServices):
     """Runs a further instance of an operator on the stores of several tasks. None of them may have unfinished work."""
 
     def __init__(
         self,
+        operator: Operator[PartitionOperator],
         tasks: Mapping[int, OperatorTask],
         combination: Combination,
         flow: Subtopology,
@@ -52,7 +43,8 @@ class CombinedTasks(OperatorServices):
         self._combination = combination
         self.routed = RoutedStore({number: task.store for number, task in tasks.items()}, combination.stored_key)
         self.store = cast(KeyedStore, self.routed)
-        self._operator = create_operator(self.plan.what, self)
+        self.input_offsets = InputOffsets.of(self.plan, {})
+        self._operator = operator.open(self)
 
     def run(self, inputs: Sequence[InputRows], progress: InputProgress, now_ms: int) -> Sequence[InputRows]:
         """Process rows, and return those for which the commit had no time."""
@@ -60,7 +52,7 @@ class CombinedTasks(OperatorServices):
             self._apply(inputs, progress, now_ms)
             return []
         # Apply a join's right side first, so that a left join emits fewer unmatched rows.
-        pending = deque(sorted(inputs, key=lambda rows: -rows.sender.input))
+        pending = deque(sorted(inputs, key=lambda rows: -rows.input))
         super().in_pieces(lambda most: self._apply(_take(pending, most), progress, now_ms) if pending else 0)
         return pending
 
@@ -73,18 +65,18 @@ class CombinedTasks(OperatorServices):
     def _apply(self, inputs: Sequence[InputRows], progress: InputProgress, now_ms: int) -> int:
         """Run the operator on rows, and return their number."""
         partitions = self.routed.partitions
-        convert = self._combination.input_key
+        convert = self.traits.input_key
         partitions.clear()
-        for sender, frame, owners in inputs:
+        for input, frame, owners, senders in inputs:
             numbers = repeat(owners) if isinstance(owners, int) else owners.tolist()
             partitions.update(zip(_converted(frame.get_column(GROUP_KEY), convert), numbers, strict=False))
-            self._operator.add(sender, frame)
+            self._operator.add(Sender(input, owner_at(senders, 0)), frame)
         self._operator.advance(progress, now_ms)
         return sum(rows.frame.height for rows in inputs)
 
     def _owners(self, results: pl.DataFrame) -> Owners:
         # Only the matches of a join by foreign key have unknown keys. Nothing depends on their partitions.
-        keys = _converted(results.get_column(KEY), self._combination.result_key)
+        keys = _converted(results.get_column(KEY), self.traits.result_key)
         return np.fromiter(map(self.routed.partitions.get, keys, repeat(self.partition)), np.int64, results.height)
 
 
@@ -101,8 +93,8 @@ def _take(pending: deque[InputRows], most: int) -> list[InputRows]:
         while size < rows.frame.height and not whole_updates(rows.frame[size - 1 : size]):
             size += 1
         if size < rows.frame.height:
-            pending.appendleft(rows.part(slice(size, None)))
-            rows = rows.part(slice(size))
+            pending.appendleft(rows.part(size, rows.frame.height))
+            rows = rows.part(0, size)
         taken.append(rows)
         most -= rows.frame.height
     return taken

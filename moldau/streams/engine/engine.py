@@ -23,8 +23,6 @@ from moldau.streams.aggregation.partial.table_partition import TablePartition
 from moldau.streams.columnar.owners import Owners
 from moldau.streams.columnar.records import RecordColumns, from_lists
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan, source_topics, task_topic
-from moldau.streams.dsl.regrouping import StoredAggregationNode
-from moldau.streams.dsl.tables import LatestRowsNode
 from moldau.streams.dsl.topology import Step
 from moldau.streams.engine.context import EngineContext
 from moldau.streams.engine.frontiers import Frontier, Frontiers, flow_name, frontier_key
@@ -387,7 +385,7 @@ class StreamEngine(EngineContext):
         """
         if self.memory.is_tight:
             operators = (stage for stage in self._stages.values() if isinstance(stage, OperatorStage))
-            rows = sum(stage.pending_rows for stage in operators if isinstance(stage.plan.what, StoredAggregationNode))
+            rows = sum(stage.pending_rows for stage in operators if stage.traits.groups_input)
             if rows + sum(table.pending_rows for table in self._builder.tables.values()) >= _TIGHT_ROWS:
                 return True
         if self._commit_rows is not None and self.handover.used_rows >= self._commit_rows:
@@ -423,7 +421,7 @@ class StreamEngine(EngineContext):
             by_step.setdefault(self.plan.tables[name].step.number, []).append(table.progress)
         for operator in self.operators.values():
             plan = operator.plan
-            if not isinstance(plan.what, LatestRowsNode):
+            if not operator.traits.ignores_time:
                 by_step.setdefault(plan.step.number, []).append(operator.progress)
             elif source := by_step.get(plan.inputs[0].root.number):  # A keyed table is not sent its source's time.
                 by_step[plan.step.number] = source

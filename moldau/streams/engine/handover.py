@@ -59,6 +59,10 @@ class Handover:
             return set(receiver.available())
         return {partition for partition in receiver.available() if (topic, partition) not in self.unread}
 
+    def takes_all(self, topic: str, frame: pl.DataFrame, partitions: int) -> bool:
+        """Return whether `deliver` would hand over all rows of a frame. The topic has this many `partitions`."""
+        return len(self.local(topic)) == partitions and not self._has_large_row(frame)
+
     def deliver(
         self, topic: str, frame: pl.DataFrame, targets: Owners, *details: Any
     ) -> list[tuple[int, pl.DataFrame]]:

@@ -6,8 +6,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from moldau.streams.execution.operator import InputProgress, Sender
-from moldau.streams.execution.source_offsets import Offsets
+from moldau.streams.execution.input_rows import Sender
+from moldau.streams.execution.operator import InputProgress
+from moldau.streams.execution.source_offsets import InputOffsets, Offsets
 from moldau.streams.state.time_progress import UNKNOWN, TimeProgress, combined_progress
 
 
@@ -35,21 +36,41 @@ class ProgressReport(NamedTuple):
 
 @dataclass(slots=True)
 class InputTimes:
-    """The reports that one partition of an operator has received. Equal instances give equal progress."""
+    """The reports that a partition of an operator has received. Partitions with equal reports share an instance."""
 
     inputs: int
     watermark: int
     partitions: dict[int, int]  # the number of senders of each input
     senders: dict[Sender, TimeProgress]
+    offsets: InputOffsets
     read_ms: dict[Sender, int] = field(default_factory=dict)  # each sender's last known `TimeProgress.read_ms`
     # A rebuild sets this time to make the operator emit its due results. Every sender counts as having reached it.
     least_closing: int = UNKNOWN
+    _stored: list[tuple[int, int, int]] | None = field(default=None, compare=False)
+
+    def copy(self) -> InputTimes:
+        parts = dict(self.partitions), dict(self.senders), self.offsets.copy(), dict(self.read_ms)
+        return InputTimes(self.inputs, self.watermark, *parts, self.least_closing)
 
     def update(self, report: ProgressReport) -> None:
         # Keep the highest partition count, because a sender may not know about added partitions yet.
         self.partitions[report.input] = max(report.partitions, self.partitions.get(report.input, 0))
         self.senders.update(report.times)
         self.read_ms.update(report.read_ms)
+        self.offsets.report(report.input, report.partitions, report.offsets)
+        self._stored = None
+
+    def await_report(self, sender: Sender) -> None:
+        """Record that a sender is active. The progress that follows its rows may arrive only after the next commit."""
+        if known := self.senders.get(sender):
+            self.senders[sender] = TimeProgress(known.shown, known.shown)
+        self.offsets.report(sender.input, 1, {sender: {}})
+
+    def stored_senders(self) -> list[tuple[int, int, int]]:
+        """Return the input, the partition and the watermark of each sender, for a checkpoint."""
+        if self._stored is None:
+            self._stored = sorted([(*sender, time.shown) for sender, time in self.senders.items()])
+        return self._stored
 
     def progress(self) -> InputProgress:
         """Combine the reported times. The caller stores the result's watermark."""

@@ -21,7 +21,7 @@ from moldau.streams.columnar.batch import (
     row_numbers,
 )
 from moldau.streams.columnar.frames import drop_columns, select_columns
-from moldau.streams.columnar.owners import Owners, owner_at
+from moldau.streams.columnar.owners import TASK, Owners, owner_at
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.plan import OperatorPlan
 from moldau.streams.dsl.topology import calls_functions
@@ -31,31 +31,30 @@ from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.errors import StateMismatch
 from moldau.streams.execution.error_handling import DroppedRecords, ErrorPolicy, OriginalRecord
 from moldau.streams.execution.operator import GROUP_KEY, TOPIC, VALUE
-from moldau.streams.execution.source_offsets import InputOffsets, Offsets
+from moldau.streams.execution.source_offsets import Offsets
+from moldau.streams.operators.factory import traits_of
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.time_progress import FUTURE
 
-_DROPPED = frozenset({GROUP_KEY, VALUE, TOPIC, PARTITION, OFFSET, ROW, ORIGIN})  # Later steps do not get these.
+_DROPPED = frozenset({GROUP_KEY, VALUE, TOPIC, PARTITION, OFFSET, ROW, ORIGIN, TASK})  # Later steps do not get these.
 _FIRST_PIECE = 4096  # the row limit for the first call in `in_pieces`
 _EXAMPLES = 5  # One call keeps at most this many dropped records as examples.
 
 
 class OperatorServices:
-    """An `OperatorContext`. Subclasses add the store. `policies` has the error policy of each input."""
+    """A `StepContext`. `policies` has the error policy of each input.
 
-    store: KeyedStore
+    Results belong to `partition`, unless `has_several` is set. Their column TASK is used then.
+    """
 
     def __init__(self, plan: OperatorPlan, partition: int, flow: Subtopology, policies: Sequence[ErrorPolicy]) -> None:
         self.plan = plan
         self.partition = partition
-        self.owns_total = False
+        self.has_several = False
+        self.traits = traits_of(plan.what)
         self.clock = flow.policy.clock
         self.has_idleness = any(policy.source.idle_ms is not None for policy in policies)
-        self.input_offsets = InputOffsets(plan, {})
-        self.output_offsets: Offsets = {}
-        self.source_ends: Offsets = {}
         self.has_backlog = False  # true if the last commit ran out of time before the work was done
-        self.cancel_calls: Callable[[], None] | None = None  # set while the task waits for async calls
         self._calls_functions = any(map(calls_functions, plan.step.next))
         self._piece_rows = 1 if self._calls_functions else _FIRST_PIECE
         self._passes_future = not plan.step.is_updating and not all(port.what.is_timed for port in plan.inputs.values())
@@ -63,9 +62,9 @@ class OperatorServices:
         self._policies = policies
         self._serdes = [ValueSerde(plan.inputs[index].step.value) for index in sorted(plan.inputs)]
 
-    def _owners(self, results: pl.DataFrame) -> Owners:  # noqa: ARG002
+    def _owners(self, results: pl.DataFrame) -> Owners:
         """Return the partitions to which the operator's results belong."""
-        return self.partition
+        return results.get_column(TASK).to_numpy() if self.has_several else self.partition
 
     def values(self, input: int, frame: pl.DataFrame) -> list[Any]:
         """Decode the values in an input's frame. Raise StateMismatch if they have another type."""
@@ -86,7 +85,7 @@ class OperatorServices:
         if not frame.height:
             return
         if self.clock.causes is not None:
-            frame = traced_results(self.clock.causes, self.plan.step, frame, self.clock.now_ms)
+            frame = traced_results(self.clock.causes, self.plan.step, self.traits, frame, self.clock.now_ms)
         value = self.plan.step.value
         count = frame.height
         owners = self._owners(frame)
@@ -117,11 +116,6 @@ class OperatorServices:
             partitions, offsets = (places[name].fill_null(-1).to_numpy() for name in (PARTITION, OFFSET))
             self._flow.run(batch, rejections, owners, (partitions, offsets), topics=places[TOPIC])
 
-    def retract_held(self, frame: pl.DataFrame) -> None:
-        """Drop the output records that an unfinished step holds for the rows that `frame` retracts."""
-        if (output := self._flow.runner.output) is not None and output.held:
-            output.retract(frame, self._owners(frame))
-
     def _with_future_marked(self, frame: pl.DataFrame) -> pl.DataFrame:
         """Set the stream time to FUTURE for the records that are too far ahead of the clock.
 
@@ -143,11 +137,6 @@ class OperatorServices:
         self.has_backlog = True
         return False
 
-    def await_calls(self, *, is_full: bool, cancel: Callable[[], None]) -> None:
-        """Record that the operator is waiting for async calls. `is_full` pauses the task's input."""
-        self.has_backlog = self.has_backlog or is_full
-        self.cancel_calls = cancel
-
     def is_tolerant(self, input: int) -> bool:
         return self._policies[input].source.tolerant
 
@@ -156,7 +145,30 @@ class OperatorServices:
         policy = self._flow.policy
         policy.dropped[reason] += frame.height
         for row in frame.select(internal_columns(frame)).tail(_EXAMPLES).iter_rows(named=True):
-            policy.remember(reason, original_record(row, self.plan.what.name, self.partition)[:3])
+            policy.remember(reason, original_record(row, self.plan.what.name, row.get(TASK, self.partition))[:3])
 
     def fail(self, input: int, row: Mapping[str, Any], error: Exception) -> None:
-        self._policies[input].fail(original_record(row, self.plan.what.name, self.partition), error)
+        self._policies[input].fail(original_record(row, self.plan.what.name, row.get(TASK, self.partition)), error)
+
+
+class StoreServices(OperatorServices):
+    """An `OperatorContext`. Subclasses add the store and the input's offsets."""
+
+    store: KeyedStore
+
+    def __init__(self, plan: OperatorPlan, partition: int, flow: Subtopology, policies: Sequence[ErrorPolicy]) -> None:
+        super().__init__(plan, partition, flow, policies)
+        self.owns_total = False
+        self.output_offsets: Offsets = {}
+        self.source_ends: Offsets = {}
+        self.cancel_calls: Callable[[], None] | None = None  # set while the task waits for async calls
+
+    def retract_held(self, frame: pl.DataFrame) -> None:
+        """Drop the output records that an unfinished step holds for the rows that `frame` retracts."""
+        if (output := self._flow.runner.output) is not None and output.held:
+            output.retract(frame, self._owners(frame))
+
+    def await_calls(self, *, is_full: bool, cancel: Callable[[], None]) -> None:
+        """Record that the operator is waiting for async calls. `is_full` pauses the task's input."""
+        self.has_backlog = self.has_backlog or is_full
+        self.cancel_calls = cancel

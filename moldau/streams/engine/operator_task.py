@@ -1,67 +1,42 @@
-"""Runs one partition of a stateful operator: restores its state, advances it, and writes its changelog."""
+"""Holds one partition of a stateful operator: restores its state, and writes its changelog."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
 import msgspec
-import polars as pl
 
 from moldau.streams.aggregation.partial.internal_formats import SHAPE_KEY, TIMES_KEY
-from moldau.streams.columnar.kernel_loading import load_kernels
-from moldau.streams.dsl.captured_tables import CapturedRowsNode
-from moldau.streams.dsl.clock_filters import ClockFilterNode
-from moldau.streams.dsl.current_joins import CurrentJoinNode
-from moldau.streams.dsl.over.step import OverNode
 from moldau.streams.dsl.plan import OperatorPlan
-from moldau.streams.dsl.regrouping import StoredAggregationNode
-from moldau.streams.dsl.table_lookups import CurrentLookupNode
-from moldau.streams.dsl.tables import LatestRowsNode, MatchNode, TableJoinNode
-from moldau.streams.engine.input_times import InputTimes, ProgressReport
-from moldau.streams.engine.operator_services import OperatorServices
+from moldau.streams.engine.input_times import InputTimes
+from moldau.streams.engine.operator_services import StoreServices
 from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.engine.table_relay import TableRelay
 from moldau.streams.errors import StateMismatch
 from moldau.streams.execution.changelog_writer import ChangelogWriter
 from moldau.streams.execution.error_handling import ErrorPolicy
-from moldau.streams.execution.operator import InputProgress, Sender
+from moldau.streams.execution.input_rows import Sender
+from moldau.streams.execution.operator import InputProgress, Operator, PartitionState
 from moldau.streams.execution.source_offsets import InputOffsets
-from moldau.streams.operators.factory import create_operator
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.formats import shuffle_format
 from moldau.streams.state.formats.shuffle_format import CHECKPOINT_KEY, OperatorCheckpoint
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
-from moldau.streams.state.size_limit import SizeLimit
 from moldau.streams.state.snapshot_file import PendingSnapshot
 from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
-_PACKED = (
-    CapturedRowsNode,
-    ClockFilterNode,
-    CurrentJoinNode,
-    CurrentLookupNode,
-    LatestRowsNode,
-    MatchNode,
-    TableJoinNode,
-)  # these use their stores in batches
 
-
-def _is_packed(plan: OperatorPlan) -> bool:
-    """Return whether an operator uses its store in batches. Rankings also scan it, which is fast only with kernels."""
-    if isinstance(plan.what, OverNode | StoredAggregationNode):
-        return plan.what.ranks_changing_rows and load_kernels() is not None
-    return isinstance(plan.what, _PACKED)
-
-
-class OperatorTask(OperatorServices):
-    """Runs one partition of an operator, and serves as that operator's context.
+class OperatorTask(StoreServices):
+    """Holds one partition of an operator, and serves as that partition's context.
 
     The constructor restores the state, and raises StateMismatch if it does not fit the program.
     """
 
     def __init__(
         self,
+        operator: Operator[Any],
         plan: OperatorPlan,
         flow: Subtopology,
         policies: Sequence[ErrorPolicy],
@@ -70,7 +45,7 @@ class OperatorTask(OperatorServices):
         memory: MemoryBudget,
     ) -> None:
         super().__init__(plan, changelog.partition, flow, policies)
-        self.store = KeyedStore(memory, packed=_is_packed(plan))
+        self.store = KeyedStore(memory, packed=self.traits.is_packed)
         self._changelog = changelog
         self.offset = log.end  # All changelog records before this offset are included in the store.
         try:
@@ -86,12 +61,17 @@ class OperatorTask(OperatorServices):
         if stored.labels != self._labels and sorted(stored.labels) == sorted(self._labels):
             raise StateMismatch(plan.what.name, f"its inputs were in another order: {', '.join(stored.labels)}")
         senders = {Sender(input, at): TimeProgress(shown, shown) for input, at, shown in stored.senders}
-        self.times = InputTimes(len(plan.inputs), stored.shown, stored.partitions, senders)
+        offsets = InputOffsets.of(plan, stored.partitions)
+        self.times = InputTimes(len(plan.inputs), stored.shown, stored.partitions, senders, offsets)
         self.progress = TimeProgress(stored.shown, stored.shown)  # the input's progress at the last commit
-        self.input_offsets = InputOffsets(plan, stored.partitions)
         self.has_run = False
-        self._relay = TableRelay(self, flow.shuffles, stored.relayed or {})
-        self.operator = create_operator(plan.what, self)
+        self.has_unsaved_times = False  # whether the checkpoint lacks the latest progress
+        self.relay = TableRelay(self, flow.shuffles, stored.relayed or {})
+        self.state: PartitionState = operator.open(self)
+
+    @property
+    def input_offsets(self) -> InputOffsets:
+        return self.times.offsets
 
     def _restore(self, log: Changelog) -> bytes | None:
         """Load the store from its snapshot and changelog, and return the last checkpoint."""
@@ -114,42 +94,24 @@ class OperatorTask(OperatorServices):
         """Record that the changelog was written up to and including `offset`."""
         self.offset = offset + 1
 
-    def report(self, report: ProgressReport) -> None:
-        """Record the progress of upstream tasks."""
-        self.times.update(report)
-        for sender, offsets in report.offsets.items():
-            self.input_offsets.report(sender, offsets)
-
-    def await_report(self, sender: Sender) -> None:
-        """Record that a sender is active. The progress that follows its rows may arrive only after the next commit."""
-        if known := self.times.senders.get(sender):
-            self.times.senders[sender] = TimeProgress(known.shown, known.shown)
-        self.input_offsets.report(sender, {})
-
-    def add(self, sender: Sender, frame: pl.DataFrame) -> None:
-        self._relay.add(frame)
-        # An operator may store a frame as one value, and stores split their values only for the default record size.
-        limit = self.clock.size_limit.message_bytes
-        if limit >= SizeLimit().message_bytes:
-            self.operator.add(sender, frame)
-            return
-        for piece in frame.iter_slices(max(1, limit // 2 // shuffle_format.row_bytes(frame))):
-            self.operator.add(sender, piece)
-
-    def advance(self, inputs: InputProgress, now_ms: int) -> TimeProgress:
-        """Run the operator for one commit, and write its changelog. Return the progress of its results."""
+    def begin(self) -> None:
+        """Prepare for the operator's work in one commit."""
         self.has_backlog = False
         self.cancel_calls = None
-        self.output_offsets = self.input_offsets.combined()
-        self._relay.advance()
-        progress = self.operator.advance(inputs, now_ms)
+        self.output_offsets = self.times.offsets.combined()
+
+    def finish(self, progress: TimeProgress, inputs: InputProgress) -> TimeProgress:
+        """Write the changelog after the operator has run. Return the progress of its results, with their read time."""
         for shuffle in self._flow.shuffles:
             shuffle.include(self.partition, {} if self.has_backlog or self.cancel_calls else self.output_offsets)
         # A checkpoint in which only the times have changed can wait, because the senders repeat them after a restart.
-        if self.write_changes() or self._relay.positions or self.clock.checks_timers or not self.has_run:
+        is_due = self.write_changes() or self.relay.positions or self.clock.checks_timers or not self.has_run
+        if is_due:
             self._write_checkpoint(is_used=bool(self._kept or self.times.partitions))
+        self.has_unsaved_times = not is_due
         self.has_run = True
-        return progress._replace(read_ms=UNKNOWN if self.has_backlog else inputs.read_ms)
+        read_ms = UNKNOWN if self.has_backlog else inputs.read_ms
+        return progress if read_ms == progress.read_ms else progress._replace(read_ms=read_ms)
 
     def write_changes(self) -> bool:
         """Write the store's changes to the changelog, and return whether there were any."""
@@ -163,9 +125,9 @@ class OperatorTask(OperatorServices):
     def _write_checkpoint(self, *, is_used: bool) -> None:
         """Write the state's schema and the senders' times if they have changed. An unused task writes nothing."""
         times = self.times
-        senders = sorted((*sender, time.shown) for sender, time in times.senders.items())
+        senders = times.stored_senders()
         shape = self._shape + self.plan.what.state_format
-        relayed = self._relay.positions or msgspec.UNSET
+        relayed = self.relay.positions or msgspec.UNSET
         stored = shuffle_format.encode(
             OperatorCheckpoint(shape, times.watermark, times.partitions, senders, self._labels, relayed)
         )

@@ -8,19 +8,11 @@ import polars as pl
 
 from moldau.streams.aggregation.partial.window_assignment import late_records
 from moldau.streams.columnar.batch import HEADERS, KEY, STREAM_TIME, TIME
-from moldau.streams.dsl.current_joins import CurrentJoinNode
-from moldau.streams.dsl.materialized import MaterializedNode
-from moldau.streams.dsl.over.step import OverNode
-from moldau.streams.dsl.regrouping import StoredAggregationNode
-from moldau.streams.dsl.tables import TableJoinNode
 from moldau.streams.dsl.topology import Step
-from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.engine.frontiers import grouping_of
 from moldau.streams.execution.operator import GROUP_KEY
-from moldau.streams.operators.combinations import combination_of
+from moldau.streams.execution.step_kind import Traces, Traits
 from moldau.streams.tracing.causes import ResultCauses
-
-_BY_KEY = (CurrentJoinNode, MaterializedNode, OverNode, TableJoinNode)
 
 
 def note_aggregated(causes: ResultCauses, step: Step, frame: pl.DataFrame, keys: pl.Series) -> None:
@@ -33,26 +25,28 @@ def note_aggregated(causes: ResultCauses, step: Step, frame: pl.DataFrame, keys:
     causes.note_groups(step, frame, keys)
 
 
-def note_input(causes: ResultCauses, step: Step, frame: pl.DataFrame) -> None:
+def note_input(causes: ResultCauses, step: Step, traits: Traits, frame: pl.DataFrame) -> None:
     """Remember the traces of an operator's input, if its results need them."""
     if HEADERS not in frame.columns:
         return
-    if isinstance(step.what, StoredAggregationNode | DynamicWindowNode):
-        note_aggregated(causes, step, frame, frame[GROUP_KEY])
-    elif isinstance(step.what, OverNode) and step.what.is_timed:
-        causes.note(step, frame, frame[GROUP_KEY], frame[TIME])
-    elif isinstance(step.what, _BY_KEY) and (combination := combination_of(step.what)):
-        causes.note(step, frame, _converted(frame[GROUP_KEY], combination.input_key))
+    match traits.traces:
+        case Traces.BY_GROUP | Traces.BY_WINDOW:
+            note_aggregated(causes, step, frame, frame[GROUP_KEY])
+        case Traces.BY_KEY_AND_TIME:
+            causes.note(step, frame, frame[GROUP_KEY], frame[TIME])
+        case Traces.BY_KEY:
+            causes.note(step, frame, _converted(frame[GROUP_KEY], traits.input_key))
 
 
-def traced_results(causes: ResultCauses, step: Step, frame: pl.DataFrame, now_ms: int) -> pl.DataFrame:
+def traced_results(causes: ResultCauses, step: Step, traits: Traits, frame: pl.DataFrame, now_ms: int) -> pl.DataFrame:
     """Return an operator's results with the traces of their causes."""
-    if isinstance(step.what, StoredAggregationNode):
-        return causes.attach_groups(step, frame, now_ms)
-    if isinstance(step.what, OverNode) and step.what.is_timed:
-        return causes.attach(step, frame, zip(frame[KEY]), zip(frame[TIME], frame[TIME], strict=True))
-    if isinstance(step.what, _BY_KEY) and (combination := combination_of(step.what)):
-        return causes.attach(step, frame, zip(_converted(frame[KEY], combination.result_key)))
+    match traits.traces:
+        case Traces.BY_GROUP:
+            return causes.attach_groups(step, frame, now_ms)
+        case Traces.BY_KEY_AND_TIME:
+            return causes.attach(step, frame, zip(frame[KEY]), zip(frame[TIME], frame[TIME], strict=True))
+        case Traces.BY_KEY:
+            return causes.attach(step, frame, zip(_converted(frame[KEY], traits.result_key)))
     return frame
 
 

@@ -10,8 +10,6 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.aggregation.partial.partial_aggregates import OFFSET, PARTITION
-from moldau.streams.aggregation.session_sliding.fragments import combiner_of
-from moldau.streams.aggregation.stored.ranked_rows import rank_filter_of
 from moldau.streams.columnar.batch import (
     HEADERS,
     KEY,
@@ -29,24 +27,12 @@ from moldau.streams.columnar.json_encoder import json_column
 from moldau.streams.columnar.keys import group_keys, partitions_of
 from moldau.streams.columnar.owners import Owners, concat_owned, owner_at, owners_of, split_rows
 from moldau.streams.columnar.serde import ValueSerde, to_json
-from moldau.streams.dsl.asof_joins import AsofJoinNode
-from moldau.streams.dsl.async_steps import AsyncNode
-from moldau.streams.dsl.clock_filters import ClockFilterNode
-from moldau.streams.dsl.current_joins import CurrentJoinNode
-from moldau.streams.dsl.materialized import RecentResultsNode
-from moldau.streams.dsl.merging import MergeNode
-from moldau.streams.dsl.over.step import OverNode
 from moldau.streams.dsl.plan import InputPlan
-from moldau.streams.dsl.processors import ProcessNode
-from moldau.streams.dsl.regrouping import StoredAggregationNode
-from moldau.streams.dsl.row_versions import TopicVersionsNode
 from moldau.streams.dsl.stateless import RecordMapNode
-from moldau.streams.dsl.stream_joins import StreamJoinNode
-from moldau.streams.dsl.tables import ForeignKeyJoinNode, LatestRowsNode, MatchNode, TableJoinNode
-from moldau.streams.dsl.topology import AggregationNode, MapNode, SourceNode, TopologyNode
+from moldau.streams.dsl.topology import AggregationNode, MapNode, OperatorNode, SourceNode
 from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.values.schema import FieldType, ValueType
-from moldau.streams.dsl.windowing import DynamicWindowNode
+from moldau.streams.engine.frontiers import grouping_of
 from moldau.streams.engine.handover import Handover
 from moldau.streams.engine.progress_reports import ProgressReporter
 from moldau.streams.errors import Unwritable
@@ -58,28 +44,16 @@ from moldau.streams.execution.error_handling import (
     Places,
     reported_row,
 )
-from moldau.streams.execution.operator import CANONICAL, GROUP_KEY, TOPIC, VALUE, Sender
+from moldau.streams.execution.operator import CANONICAL, GROUP_KEY, TOPIC, VALUE
 from moldau.streams.execution.source_offsets import Offsets
-from moldau.streams.operators.combinations import combination_of
-from moldau.streams.operators.over.candidates import candidate_filter_of
+from moldau.streams.execution.step_kind import ValueForm
+from moldau.streams.operators.factory import kind_of
 from moldau.streams.state.formats import shuffle_format
 from moldau.streams.state.formats.shuffle_format import ShuffleChunk
 from moldau.streams.state.time_progress import FUTURE, TimeProgress
 
 CHUNK_BYTES = 1 << 19  # half of Kafka's default limit for a record
 _BUFFERED_BYTES = 2 << 20  # send the buffer at this size, while it is still in the CPU cache
-
-
-# These operators treat all senders of an input alike, so their rows need not be split by sender.
-_IGNORE_SENDERS = (
-    AsofJoinNode,
-    AsyncNode,
-    ClockFilterNode,
-    DynamicWindowNode,
-    OverNode,
-    RecentResultsNode,
-    StreamJoinNode,
-)
 
 
 class ShuffleWriter:
@@ -103,30 +77,30 @@ class ShuffleWriter:
         named = [*(self._sent_fields or ()), *(name for expr in plan.what.by for name in fields_of(expr))]
         self._fields = list(dict.fromkeys(named))
         node = plan.what.operator.what
-        self._combiner = combiner_of(node, plan.layout) or candidate_filter_of(node, of_results=False)
-        self._ranks = rank_filter_of(node) or candidate_filter_of(node, of_results=True)
-        # Omit each row's source topic, partition and offset when an aggregation feeds a stream join. Aggregated rows
-        # have no such position, and the join does not need it.
-        self._sends_places = not (isinstance(node, StreamJoinNode) and isinstance(plan.root.what, AggregationNode))
-        # Other operators may identify a row by its bytes, so they need every value in msgspec's own notation.
-        self._reuses_json = type(node) in (ProcessNode, TableJoinNode, ForeignKeyJoinNode, MatchNode)
-        self._is_stored_form = type(node) is LatestRowsNode and isinstance(plan.root.what, SourceNode)
+        assert isinstance(node, OperatorNode)
+        kind = kind_of(node)
+        traits = kind.traits(node)
+        self._combiner = kind.combiner(node, plan.layout)
+        self._ranks = kind.result_filter(node)
+        self._sends_places = traits.needs_result_offsets or not isinstance(plan.root.what, AggregationNode)
+        self._reuses_json = traits.value_form is ValueForm.ANY_JSON
+        self._is_stored_form = traits.value_form is ValueForm.STORED and isinstance(plan.root.what, SourceNode)
         serde = ValueSerde(value)
         self._encode = partial(_with_tombstones, serde) if plan.root.is_table else serde.encode_column
         self._check = serde.decode if _has_user_values(plan) else None
-        self._marks_canonical = type(node) is CurrentJoinNode and self._check is None
+        self._marks_canonical = traits.value_form is ValueForm.CANONICAL and self._check is None
         self._has_one_encoding = _has_one_encoding(value)
         self._new: list[tuple[pl.DataFrame, Owners]] = []  # rows, with their senders
         self._new_bytes = 0
-        table = plan.root.what.aggregation if isinstance(plan.root.what, StoredAggregationNode) else plan.root.what
-        is_total = isinstance(table, AggregationNode) and table.group.window is None and not plan.what.awaits_table
-        self._is_timeless = is_total or isinstance(node, LatestRowsNode)  # A keyed table ignores event time.
-        operator = plan.what.operator
-        self.operator_name = operator.label
-        self.is_relay = isinstance(operator.what, TopicVersionsNode) and operator.what.is_relayed
+        group = grouping_of(plan.root)
+        is_total = group is not None and group.window is None and not plan.what.awaits_table
+        self._is_timeless = is_total or traits.ignores_time
+        self.operator_name = plan.what.operator.label
+        self.is_relay = traits.is_relayed
         self._source = plan.source
         self.reports_offsets = bool(plan.tracked_topics)
-        self._names_senders = self.reports_offsets or self._ranks is not None or _tells_senders_apart(node)
+        needs_senders = traits.sender_inputs is None or plan.what.index in traits.sender_inputs
+        self._names_senders = self.reports_offsets or self._ranks is not None or needs_senders
 
     def add(
         self,
@@ -187,10 +161,20 @@ class ShuffleWriter:
         if not self._names_senders:
             self._send(frame, senders)
             return
+        if self._ranks is None and self._deliver_all(frame, senders):
+            return
         for sender, rows in split_rows(frame, senders):
             if self._ranks is not None:
                 rows = self._ranks.candidates(rows, self._reporter.sent.get(sender), progress[sender])
             self._send(rows, sender)
+
+    def _deliver_all(self, frame: pl.DataFrame, senders: Owners) -> bool:
+        """Hand over the rows of all senders at once, if none needs the topic. Return whether that was possible."""
+        if not self._handover.takes_all(self._topic, frame, self._targets):
+            return False
+        targets = self._targets_of(frame.get_column(GROUP_KEY), senders)
+        self._handover.deliver(self._topic, frame, targets, self._what.index, senders)
+        return True
 
     def _rows(self, batch: ColumnBatch) -> pl.DataFrame:
         """Return the columns to send for a batch: its group keys, and either the needed fields or whole values."""
@@ -250,7 +234,7 @@ class ShuffleWriter:
 
     def _send_to(self, frame: pl.DataFrame, targets: Owners, sender: int) -> None:
         """Hand rows over in memory where possible, and write the others in chunks."""
-        for target, rows in self._handover.deliver(self._topic, frame, targets, Sender(self._what.index, sender)):
+        for target, rows in self._handover.deliver(self._topic, frame, targets, self._what.index, sender):
             self._reporter.due.add(sender)
             for chunk in rows.iter_slices(max(1, CHUNK_BYTES * 7 // 8 // shuffle_format.row_bytes(rows))):
                 self._write_chunk(chunk, target, sender)
@@ -281,15 +265,6 @@ def _timeless(read_ms: int) -> TimeProgress:
     return TimeProgress(idle=True, read_ms=read_ms)
 
 
-def _tells_senders_apart(node: TopologyNode) -> bool:
-    """Return whether an operator needs to know the partition that has sent each row."""
-    if isinstance(node, StoredAggregationNode):
-        return node.becomes_final
-    if isinstance(node, MergeNode):  # It has a queue for each sender, and a retraction must follow its row.
-        return True
-    return not isinstance(node, _IGNORE_SENDERS) and combination_of(node) is None
-
-
 def _has_one_encoding(value: ValueType) -> bool:
     """Return whether decoding and encoding a value again cannot change its bytes, as it does for an int in a float."""
     is_simple = set(value.schema.values()) <= {FieldType.INT, FieldType.STR, FieldType.BOOL}
@@ -307,9 +282,9 @@ def _has_user_values(plan: InputPlan) -> bool:
     while step is not plan.root and step.previous is not None:
         step = step.previous
         what = step.what
-        if isinstance(what, RecordMapNode | AsyncNode | ProcessNode) or (
-            isinstance(what, MapNode) and not what.is_builtin
-        ):
+        if isinstance(what, OperatorNode) and (what.async_kind or what.has_user_state):
+            return True
+        if isinstance(what, RecordMapNode) or (isinstance(what, MapNode) and not what.is_builtin):
             return True
     return False
 

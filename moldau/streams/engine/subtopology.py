@@ -30,7 +30,7 @@ from moldau.streams.columnar.batch import (
 from moldau.streams.columnar.frames import QUERY_ROWS, array_column, constant_column
 from moldau.streams.columnar.owners import Owners, owners_of
 from moldau.streams.dsl.clock_filters import leads_to_clock_filter
-from moldau.streams.dsl.topology import AggregationNode, Step
+from moldau.streams.dsl.topology import AggregationNode, OperatorNode, Step
 from moldau.streams.dsl.windows import Hopping
 from moldau.streams.engine.frontiers import Frontier, flow_name
 from moldau.streams.engine.joins import StreamTableJoin
@@ -50,7 +50,7 @@ from moldau.streams.execution.error_handling import (
 )
 from moldau.streams.execution.operator import TOPIC
 from moldau.streams.execution.stream_time import Timestamps
-from moldau.streams.operators.combinations import combination_of
+from moldau.streams.operators.factory import traits_of
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
@@ -101,8 +101,8 @@ class Subtopology:
         self.shuffles: list[ShuffleWriter] = []
         self._progress: dict[int, TimeProgress] = {}  # the progress from which each frontier was computed
         self._newest: dict[int, int] = {}  # the highest stream time in the first step's output; empty for sources
-        combination = combination_of(root.what)
-        self._has_result_times = bool(flow_name(root)) and (combination is None or combination.has_event_time)
+        has_event_time = not isinstance(root.what, OperatorNode) or traits_of(root.what).has_event_time
+        self._has_result_times = bool(flow_name(root)) and has_event_time
         self._has_joins = False
         self._targets: dict[Step, Target] = {}
         self._before_clock: set[Step] = set()  # the steps whose targets need `TimeProgress.read_ms`

@@ -34,8 +34,16 @@ class TableRelay:
         self._shuffles = {shuffle.operator_name: shuffle for shuffle in shuffles if shuffle.is_relay}
         self.positions = {name: positions.get(name, b"") for name in self._shuffles}
 
-    def add(self, frame: pl.DataFrame) -> None:
-        """Forward the table's input records. Call this before the table applies them."""
+    def advance(self, inputs: Iterable[pl.DataFrame]) -> None:
+        """Forward input records, and as many stored rows as there is time for. Call this before the table runs."""
+        for frame in inputs:
+            self._forward(frame)
+        for name, position in self.positions.items():
+            if position is not None:
+                self._context.in_pieces(partial(self._send_piece, name))
+
+    def _forward(self, frame: pl.DataFrame) -> None:
+        """Forward input records. A key's stored row goes first, if it may not have been sent yet."""
         for name, shuffle in self._shuffles.items():
             if self.positions[name] is not None:
                 keys = frame[GROUP_KEY].unique(maintain_order=True).to_list()
@@ -44,12 +52,6 @@ class TableRelay:
                 )
             headers = [HEADERS] if self._sends_headers and HEADERS in frame.columns else []
             shuffle.add_rows(frame[[GROUP_KEY, VALUE, TIME, STREAM_TIME, *headers]], self._context.partition)
-
-    def advance(self) -> None:
-        """Send as many of the remaining stored rows as this commit has time for."""
-        for name, position in self.positions.items():
-            if position is not None:
-                self._context.in_pieces(partial(self._send_piece, name))
 
     def _send_piece(self, name: str, most: int) -> int:
         """Send the next batch of stored rows to an operator, and return their number. `most` limits the batch size."""

@@ -17,9 +17,10 @@ from moldau.streams.columnar.binary import Flags, are_null, are_true, single, ta
 from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.columnar.frames import constant_column, drop_columns, frame_of, take_columns
 from moldau.streams.columnar.json_cells import ROWS_MIN
+from moldau.streams.columnar.owners import Owners, task_column
 from moldau.streams.columnar.records import Numbers
 from moldau.streams.dsl.row_metadata import stored_metadata
-from moldau.streams.execution.operator import OperatorContext
+from moldau.streams.execution.operator import StepContext
 from moldau.streams.state.formats.metadata_format import metadata_columns, plain_value, plain_values
 
 logger = logging.getLogger("moldau.streams")
@@ -31,6 +32,7 @@ OLD, NEW = "old", "new"
 _SCHEMA = {KEY: pl.Binary, TIME: pl.Int64, OLD: pl.Binary, NEW: pl.Binary, HEADERS: pl.Binary}
 
 Change = tuple[bytes, int, Any, Any, bytes | None]  # a key, a timestamp, the old row, the new row, and headers
+OwnedChange = tuple[bytes, int, Any, Any, bytes | None, int]  # a `Change`, and its partition
 
 
 class RowChanges:
@@ -40,7 +42,7 @@ class RowChanges:
     in a table with windows.
     """
 
-    def __init__(self, context: OperatorContext, removal: ChangeKind = ChangeKind.DELETE) -> None:
+    def __init__(self, context: StepContext, removal: ChangeKind = ChangeKind.DELETE) -> None:
         self._removal = int(removal)
         self._context = context
         self.metadata_parts = stored_metadata(context.plan.step)  # what later steps read of timestamps and headers
@@ -66,6 +68,15 @@ class RowChanges:
             frame, rows = self._listed_records(changes)
             self._context.emit(frame, decode(rows))
 
+    def emit_owned(self, changes: Sequence[OwnedChange], decode: Callable[[list[Any]], list[Any]]) -> None:
+        """Do the same as `emit` for the changes of several partitions."""
+        if changes:
+            frame, rows = self._listed_records(changes)
+            owners: Owners = changes[0][5]
+            if len(set(map(itemgetter(5), changes))) > 1:
+                owners = np.array([change[5] for change in changes for row in change[2:4] if row is not None])
+            self._context.emit(frame.hstack([task_column(owners, frame.height)]), decode(rows))
+
     def emit_new_rows(self, keys: Sequence[bytes], time: int, olds: Sequence[Any], news: Sequence[Any]) -> None:
         """Emit inserts and updates of distinct keys without their old rows, for a table that `feeds_only_topics`."""
         frame = frame_of([pl.Series(KEY, keys, pl.Binary), constant_column(TIME, time, pl.Int64, len(keys))])
@@ -90,13 +101,14 @@ class RowChanges:
         row = stored and plain_value(stored)
         return None if row == b"null" and self._is_json else row
 
-    def _listed_records(self, changes: Sequence[Change]) -> tuple[pl.DataFrame, list[Any]]:
+    def _listed_records(self, changes: Sequence[Change | OwnedChange]) -> tuple[pl.DataFrame, list[Any]]:
         """Turn changes into records as `_records` does. Return the records and their rows."""
         causes = []
         kinds = []
         rows = []
         for change in changes:
-            _, _, old, new, _ = change
+            old = change[2]
+            new = change[3]
             if old is not None:
                 causes.append(change)
                 kinds.append(self._removal if new is None else _UPDATE_BEFORE)

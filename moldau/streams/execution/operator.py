@@ -1,9 +1,9 @@
 """Defines the interface between operators and the engine. An operator never accesses the cluster, clock or disk itself.
 
-    for each chunk of its repartition topic     add(input, frame)
-    at each commit                              advance(progress, now_ms) -> the progress of its output
+A process has one `Operator` for each stateful step, and one `PartitionState` for each partition that it owns. Each
+commit calls `Operator.advance` for all partitions together. A large batch is passed partition by partition instead.
 
-All state needed after a restart must be in `context.store` when `advance` returns. The store's changes, the
+All state needed after a restart must be in the partitions' stores when `advance` returns. The stores' changes, the
 emitted records and the input offsets are committed together.
 
 An input frame has a column for each field in `OperatorInput.fields`, or a VALUE column if the operator needs whole
@@ -24,14 +24,19 @@ passed on.
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 import polars as pl
 
 from moldau.streams.columnar.batch import LazyValues
+from moldau.streams.columnar.binary import Flags
 from moldau.streams.dsl.plan import OperatorPlan
+from moldau.streams.execution.error_handling import EXPIRED, LATE
+from moldau.streams.execution.input_rows import InputRows, Sender
 from moldau.streams.execution.source_offsets import InputOffsets, Offsets
+from moldau.streams.execution.step_kind import StepKind
 from moldau.streams.execution.stream_time import EngineClock
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
@@ -40,13 +45,6 @@ GROUP_KEY = "\0group"
 VALUE = "\0value"
 TOPIC = "\0topic"
 CANONICAL = "\0canonical"
-
-
-class Sender(NamedTuple):
-    """Identifies a task that writes to an operator, by the operator's input number and the task's partition."""
-
-    input: int
-    partition: int
 
 
 class InputProgress(NamedTuple):
@@ -68,24 +66,18 @@ class InputProgress(NamedTuple):
     read_ms: int = UNKNOWN  # the lowest `TimeProgress.read_ms` of all senders
 
 
-class OperatorContext(Protocol):
-    """The state store and services that the engine gives to an operator.
+class StepContext(Protocol):
+    """The services that the engine gives to an operator.
 
-    Its methods may raise TaskFailed, StateMismatch and WriteFailed, which operators must not catch.
+    A frame or a row that is passed to them names its partition in the column TASK. That column may be omitted for an
+    `OperatorContext`, which serves only one partition.
+
+    The methods may raise TaskFailed, StateMismatch and WriteFailed, which operators must not catch.
     """
 
-    store: KeyedStore
-    partition: int
-    owns_total: bool  # whether this partition holds the single row of a `group_all`
     clock: EngineClock
     has_idleness: bool  # false if every input has `idle=None`
     plan: OperatorPlan
-    input_offsets: InputOffsets
-    # All results have been emitted up to these source offsets. If `advance` postpones work, it must set this attribute.
-    output_offsets: Offsets
-    # The end offsets of the `awaited_topics`. They are looked up after each fetch, and are empty until that lookup is
-    # done.
-    source_ends: Offsets
 
     def values(self, input: int, frame: pl.DataFrame) -> list[Any]:
         """Decode the VALUE column of an input frame."""
@@ -106,20 +98,11 @@ class OperatorContext(Protocol):
         or None. No key may occur twice.
         """
 
-    def retract_held(self, frame: pl.DataFrame) -> None:
-        """Drop the output records that an unfinished step holds for the rows that an input frame retracts."""
-
     def in_pieces(self, work: Callable[[int], int]) -> bool:
         """Call `work(most_rows)` repeatedly until it returns 0 or time runs out. Return whether the work is done.
 
         `work` returns the number of rows that it handled. If the commit's time runs out first, the input is paused and
         `advance` is called again soon.
-        """
-
-    def await_calls(self, *, is_full: bool, cancel: Callable[[], None]) -> None:
-        """Request another call of `advance`, because async calls are still running on `clock.user_loop`.
-
-        `is_full` pauses the input. `cancel` is called if the task is closed.
         """
 
     def is_tolerant(self, input: int) -> bool:
@@ -132,22 +115,118 @@ class OperatorContext(Protocol):
         """Report a failed row to the input's error policy. `row` must have at least a GROUP_KEY."""
 
 
-class Operator(Protocol):
-    """One partition of an operator. It is created with a store that is restored already."""
+class OperatorContext(StepContext, Protocol):
+    """The state store and the services of one partition."""
 
-    def add(self, sender: Sender, frame: pl.DataFrame) -> None:
-        """Receive a frame of input rows from an upstream task."""
+    store: KeyedStore
+    partition: int
+    owns_total: bool  # whether this partition holds the single row of a `group_all`
+    # All results have been emitted up to these source offsets. If `advance` postpones work, it must set this attribute.
+    output_offsets: Offsets
+    # The end offsets of the `awaited_topics`. They are looked up after each fetch, and are empty until that lookup is
+    # done.
+    source_ends: Offsets
 
-    def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
-        """Do the work of one commit, and return the time progress of the output.
+    @property
+    def input_offsets(self) -> InputOffsets:
+        """The source offsets that the senders have reported."""
 
-        The result's `shown` is the output's watermark. No later record may have an earlier stream time, unless it
-        corrects an earlier result.
+    def retract_held(self, frame: pl.DataFrame) -> None:
+        """Drop the output records that an unfinished step holds for the rows that an input frame retracts."""
+
+    def await_calls(self, *, is_full: bool, cancel: Callable[[], None]) -> None:
+        """Request another call of `advance`, because async calls are still running on `clock.user_loop`.
+
+        `is_full` pauses the input. `cancel` is called if the task is closed.
         """
 
 
-def optional_values(context: OperatorContext, input: int, encoded: Sequence[bytes | None] | pl.Series) -> list[Any]:
+class PartitionState:
+    """What an operator keeps in memory for one partition. `table_queries` has the interfaces for querying it."""
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the partition must run in the next commit, even without input."""
+        return False
+
+    def is_due(self, _now_ms: int, /) -> bool:
+        """Return whether `advance` may have work although there are neither new rows nor new progress."""
+        return True
+
+    def finish_replay(self) -> bool:
+        """Prepare for the last commits of a rebuild, which has replayed all input. Return whether to run again."""
+        return False
+
+    def replay_problem(self) -> str:
+        """Return why a replay cannot have computed the right state, or "" if it can."""
+        return ""
+
+
+State = TypeVar("State", bound=PartitionState)
+
+
+class Operator(StepKind, ABC, Generic[State]):
+    """Runs a stateful step for all partitions of a process."""
+
+    combines_partitions = True  # If false, `advance` gets one partition at a time.
+
+    def __init__(self, node: Any, context: StepContext) -> None:
+        self._result_delay_ms = self.traits(node).grace_ms
+        self._context = context
+
+    @abstractmethod
+    def open(self, context: OperatorContext) -> State:
+        """Return the state of a partition whose store is restored. Raise StateMismatch if the store does not fit."""
+
+    @abstractmethod
+    def advance(
+        self, states: Mapping[int, State], inputs: Sequence[InputRows], progress: InputProgress, now_ms: int
+    ) -> Sequence[TimeProgress]:
+        """Do the work of one commit for some partitions, and return the time progress of each one's output.
+
+        `states` has these partitions by number, in ascending order. They all have the same `progress`.
+
+        A result's `shown` is the output's watermark. No later record may have an earlier stream time, unless it
+        corrects an earlier result.
+        """
+
+    def closing_time(self, time: int) -> int:
+        """Return how far the input's time must advance to emit all results before `time`."""
+        return time + self._result_delay_ms
+
+
+class PartitionOperator(StepKind, PartitionState, ABC):
+    """An operator with an instance for each partition. It is created with a store that is restored already.
+
+    This is simpler to write than an `Operator`, but each partition pays the fixed cost of a batch, which equals that of
+    about a thousand rows. An operator without timers can avoid this with a `Combination`.
+    """
+
+    @abstractmethod
+    def __init__(self, node: Any, context: OperatorContext) -> None: ...
+
+    @abstractmethod
+    def add(self, sender: Sender, frame: pl.DataFrame, /) -> None:
+        """Receive a frame of input rows from an upstream task."""
+
+    @abstractmethod
+    def advance(self, progress: InputProgress, now_ms: int, /) -> TimeProgress:
+        """Do the work of one commit, and return the time progress of the output. See `Operator.advance`."""
+
+
+def optional_values(context: StepContext, input: int, encoded: Sequence[bytes | None] | pl.Series) -> list[Any]:
     """Decode values of an input's type. None stays None."""
     column = pl.Series(VALUE, encoded, pl.Binary)
     values = iter(context.values(input, column.drop_nulls().to_frame()))
     return [None if is_null else next(values) for is_null in column.is_null().to_list()]
+
+
+def without_late(context: StepContext, frame: pl.DataFrame, is_late: Flags, is_expired: Flags) -> pl.DataFrame:
+    """Count the marked rows as dropped, and return the other rows. A row with both marks counts as late."""
+    is_dropped = is_late | is_expired
+    if not is_dropped.any():
+        return frame
+    for reason, is_counted in (LATE, is_late), (EXPIRED, is_expired & ~is_late):
+        if is_counted.any():
+            context.drop(reason, frame.filter(is_counted))
+    return frame.filter(~is_dropped)

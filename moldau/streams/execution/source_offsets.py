@@ -8,8 +8,10 @@ arrival of its new value.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from typing import Any
 
-from moldau.streams.dsl.plan import OperatorPlan
+from moldau.streams.dsl.plan import InputPlan, OperatorPlan
 from moldau.streams.dsl.topology import SourceNode
 
 Offsets = Mapping[tuple[str, int], int]  # by topic and partition; a missing offset counts as 0
@@ -25,25 +27,49 @@ def has_reached(offsets: Offsets, ends: Offsets, topics: Collection[str]) -> boo
     return all(offsets.get(place, 0) >= end for place, end in ends.items() if place[0] in topics)
 
 
+@dataclass(slots=True)
 class InputOffsets:
     """Collects the source offsets that an operator's upstream tasks (senders) have reported.
 
-    `partitions` has the number of senders of each input, and the caller keeps it current. The offsets are kept only in
-    memory, because the senders report them repeatedly.
+    The offsets are kept only in memory, because the senders report them repeatedly.
     """
 
-    def __init__(self, plan: OperatorPlan, partitions: Mapping[int, int]) -> None:
-        self._inputs = {index: input for index, input in plan.inputs.items() if input.tracked_topics}
-        self._partitions = partitions
-        self._reports: dict[tuple[int, int], Offsets] = {}
+    _inputs: Mapping[int, InputPlan]  # the inputs that report offsets
+    _partitions: dict[int, int]  # the number of senders of each input
+    _reports: dict[tuple[int, int], Offsets] = field(default_factory=dict)
+    _results: dict[int | None, Offsets] = field(default_factory=dict, compare=False)  # None stands for all inputs
+    _last_test: tuple[Offsets, Collection[str], int, bool] | None = field(default=None, compare=False)
 
-    def report(self, sender: tuple[int, int], offsets: Offsets) -> None:
-        self._reports[sender] = offsets
+    @staticmethod
+    def of(plan: OperatorPlan, partitions: Mapping[int, int]) -> InputOffsets:
+        inputs = {index: input for index, input in plan.inputs.items() if input.tracked_topics}
+        return InputOffsets(inputs, dict(partitions))
+
+    def copy(self) -> InputOffsets:
+        return InputOffsets(self._inputs, dict(self._partitions), dict(self._reports), dict(self._results))
+
+    def report(self, input: int, partitions: int, reports: Mapping[Any, Offsets]) -> None:
+        """Record the offsets of some senders of an input, which has at least `partitions` senders."""
+        if input in self._inputs:
+            self._partitions[input] = max(partitions, self._partitions.get(input, 1))
+            self._reports.update(reports)
+            self._results.clear()
+            self._last_test = None
 
     def of_input(self, index: int) -> Offsets:
         """Return the source offsets up to which all records have arrived through one input."""
-        if index not in self._inputs:
-            return {}
+        if index not in self._results:
+            self._results[index] = self._lowest(index) if index in self._inputs else {}
+        return self._results[index]
+
+    def has_reached(self, index: int, ends: Offsets, topics: Collection[str]) -> bool:
+        """Do `has_reached` for one input. The last result is kept, because all partitions ask the same."""
+        test = self._last_test
+        if test is None or test[0] is not ends or test[1] != topics or test[2] != index:
+            test = self._last_test = ends, topics, index, has_reached(self.of_input(index), ends, topics)
+        return test[3]
+
+    def _lowest(self, index: int) -> Offsets:
         reports = [self._reports.get((index, partition), {}) for partition in range(self._partitions.get(index, 1))]
         if isinstance(self._inputs[index].root.what, SourceNode):  # each sender reads a different partition
             return {place: offset for report in reports for place, offset in report.items()}
@@ -51,9 +77,11 @@ class InputOffsets:
 
     def combined(self) -> Offsets:
         """Return the lowest offset of each source partition, over all inputs that carry its topic."""
-        inputs = [(input.tracked_topics, self.of_input(index)) for index, input in self._inputs.items()]
-        places = {place for _, offsets in inputs for place in offsets}
-        return {
-            place: min((offsets.get(place, 0) for topics, offsets in inputs if place[0] in topics), default=0)
-            for place in places
-        }
+        if None not in self._results:
+            inputs = [(input.tracked_topics, self.of_input(index)) for index, input in self._inputs.items()]
+            places = {place for _, offsets in inputs for place in offsets}
+            self._results[None] = {
+                place: min((offsets.get(place, 0) for topics, offsets in inputs if place[0] in topics), default=0)
+                for place in places
+            }
+        return self._results[None]

@@ -5,9 +5,11 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from itertools import islice
-from typing import Any
+from typing import Any, Protocol
 
-from moldau.streams.execution.operator import OperatorContext
+import polars as pl
+
+from moldau.streams.execution.operator import OperatorContext, PartitionOperator
 from moldau.streams.state.keyed_store import prefix_end
 
 _DECODED_ROWS = 100
@@ -15,6 +17,8 @@ _DECODED_ROWS = 100
 
 class QueryableOperator(ABC):
     """An operator whose committed rows can be queried by record key. A table without windows uses window 0."""
+
+    scans_for_key = False  # whether `get` needs a range scan
 
     def windows(self) -> list[int]:
         return []
@@ -35,7 +39,40 @@ class QueryableOperator(ABC):
         """Yield the keys with `start <= key < stop` and their rows, in the order of the keys' bytes."""
 
 
-class StoredTable(QueryableOperator):
+class QueryableStates(ABC):
+    """A partition whose keys have states that a user's functions define."""
+
+    @abstractmethod
+    def state_of(self, key: bytes) -> Any:
+        """Return the committed state of a key, or None."""
+
+    @abstractmethod
+    def states_between(self, start: bytes, stop: bytes | None) -> Iterator[tuple[bytes, Any]]:
+        """Yield the keys with `start <= key < stop` and their committed states."""
+
+
+class KeyWindows(Protocol):
+    """Reads committed windows whose bounds differ from key to key."""
+
+    def keys(self, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
+        """Yield the group keys that have state, in byte order."""
+
+    def windows(self, key: bytes, since: int = ...) -> pl.DataFrame:
+        """Return the results of a key's open and retained windows that end at or after `since`."""
+
+    def last_time(self, end: int) -> int:
+        """Return the last millisecond of the window that ends at `end`."""
+
+
+class QueryableWindows(ABC):
+    """A partition whose keys have their own windows."""
+
+    @abstractmethod
+    def reader(self) -> KeyWindows:
+        """Return a reader for one query."""
+
+
+class StoredTable(PartitionOperator, QueryableOperator):
     """Serves the queries of a table that stores one entry for each row, under `prefix` and the row's key."""
 
     def __init__(self, context: OperatorContext, prefix: bytes = b"") -> None:

@@ -29,7 +29,9 @@ from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.row_versions import computes_versions
 from moldau.streams.dsl.topology import function_name, needs_old_values
 from moldau.streams.execution.error_handling import reported_row
-from moldau.streams.execution.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.input_rows import Sender
+from moldau.streams.execution.operator import GROUP_KEY, InputProgress, OperatorContext, PartitionOperator
+from moldau.streams.execution.step_kind import Traits
 from moldau.streams.execution.table_queries import QueryableOperator
 from moldau.streams.execution.user_loop import UserLoop
 from moldau.streams.operators.async_results import AsyncResults, decoded_results
@@ -60,8 +62,12 @@ class AsyncCall:
     context: Context | None = None  # has the record's span, if tracing is on
 
 
-class AsyncOperator(QueryableOperator):
+class AsyncOperator(PartitionOperator, QueryableOperator):
     """Queues records, runs an async function on them concurrently, and emits the results in input order."""
+
+    @staticmethod
+    def traits(_node: AsyncNode) -> Traits:
+        return Traits(sender_inputs=())
 
     def __init__(self, node: AsyncNode, context: OperatorContext) -> None:
         self._context = context

@@ -25,12 +25,15 @@ from moldau.streams.columnar.frames import drop_columns, frame_of, select_column
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.execution.changes import NEW, OLD, RowChanges, change_columns
-from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.input_rows import Sender
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext
+from moldau.streams.execution.step_kind import Combination, Traits, table_traits
 from moldau.streams.execution.table_queries import StoredTable
 from moldau.streams.operators.cutoff_alignment import CutoffAlignment
 from moldau.streams.operators.versions.topic_versions import SNAPSHOT
 from moldau.streams.state.captured_rows import CapturedRows, IncompleteRow
 from moldau.streams.state.formats.captured_format import (
+    REMOVALS_KEY,
     ROW_PREFIX,
     decode_columns,
     decode_message,
@@ -46,6 +49,11 @@ _BATCH_ROWS = 1 << 15
 
 class CapturedTable(StoredTable):
     """Applies database change events to a stored table, and emits the resulting row changes."""
+
+    @staticmethod
+    def traits(_node: CapturedRowsNode) -> Traits:
+        combination = Combination(_row_key, shared_keys=(REMOVALS_KEY,))
+        return table_traits(combination, has_event_time=False, is_packed=True)
 
     def __init__(self, node: CapturedRowsNode, context: OperatorContext) -> None:
         """Set up the operator that applies database change events to a stored table."""
@@ -201,3 +209,8 @@ class CapturedTable(StoredTable):
 
     def _decoded(self, stored: Sequence[bytes]) -> list[Any]:
         return self._values.decode([plain_value(decode_row(entry).row) for entry in stored])
+
+
+def _row_key(key: bytes) -> bytes | None:
+    """Return the key of the row that a store entry holds, or None for an entry about the whole partition."""
+    return key[1:] if key.startswith(ROW_PREFIX) else None

@@ -27,7 +27,9 @@ from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.records import Numbers
 from moldau.streams.dsl.clock_filters import CLOCK, NOW, ClockFilterNode
-from moldau.streams.execution.operator import VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.input_rows import Sender
+from moldau.streams.execution.operator import VALUE, InputProgress, OperatorContext, PartitionOperator
+from moldau.streams.execution.step_kind import Traits
 from moldau.streams.operators.joins.changing_rows import summed
 from moldau.streams.operators.joins.stored_values import change_frame
 from moldau.streams.state.row_index import Changes, RowIndex
@@ -38,8 +40,12 @@ _SIGN_BIT = np.int64(-1 << 63)
 _DUE_KEY = b"T"
 
 
-class ClockFilter:
+class ClockFilter(PartitionOperator):
     """Applies a condition on now(). It stores each row until the time comes to emit or retract that row."""
+
+    @staticmethod
+    def traits(_node: ClockFilterNode) -> Traits:
+        return Traits(is_packed=True, sender_inputs=())
 
     def __init__(self, node: ClockFilterNode, context: OperatorContext) -> None:
         self._node = node

@@ -7,16 +7,20 @@ Key                        Value
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from functools import partial
 
 import msgspec
 import polars as pl
 
+from moldau.streams.columnar.frames import filter_rows
+from moldau.streams.columnar.owners import with_tasks
 from moldau.streams.dsl.merging import DeduplicationNode
-from moldau.streams.execution.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.ordered_buffer import OrderedBuffer
+from moldau.streams.execution.input_rows import InputRows
+from moldau.streams.execution.operator import GROUP_KEY, InputProgress, Operator, OperatorContext, StepContext
+from moldau.streams.operators.ordered_buffer import OrderedBuffer, OrderedInput
 from moldau.streams.state.keyed_store import key_time, time_key
-from moldau.streams.state.time_progress import TimeProgress
+from moldau.streams.state.time_progress import FUTURE, UNKNOWN, TimeProgress
 
 DUPLICATE = "duplicate"  # the reason under which dropped duplicates are counted
 _ID = b"i"
@@ -25,41 +29,60 @@ _EXPIRY = b"e"
 _EXPIRY_BYTES = 1 << 16
 
 
-class DeduplicationOperator:
-    def __init__(self, node: DeduplicationNode, context: OperatorContext) -> None:
+class DeduplicationOperator(Operator["SeenIds"]):
+    """Emits each record whose id is new."""
+
+    def __init__(self, node: DeduplicationNode, context: StepContext) -> None:
+        super().__init__(node, context)
         self._within_ms = node.within_ms
-        self._context = context
-        self._store = context.store
-        self._buffer = OrderedBuffer(context)
 
-    def add(self, sender: Sender, frame: pl.DataFrame) -> None:
-        self._buffer.add(sender, frame)
+    def open(self, context: OperatorContext) -> SeenIds:
+        return SeenIds(context, self._within_ms)
 
-    def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:  # noqa: ARG002
-        self._context.in_pieces(partial(self._work, progress))
-        return self._buffer.save(progress)
+    def advance(
+        self, states: Mapping[int, SeenIds], inputs: Sequence[InputRows], progress: InputProgress, _now_ms: int
+    ) -> list[TimeProgress]:
+        ordered = OrderedInput(states, inputs, progress)
+        self._context.in_pieces(partial(self._work, states, ordered, progress))
+        return [seen.save(progress) for seen in states.values()]
 
-    def _work(self, progress: InputProgress, most: int) -> int:
+    def _work(self, states: Mapping[int, SeenIds], ordered: OrderedInput, progress: InputProgress, most: int) -> int:
         """Forget expired ids, and deduplicate a batch of records. Return 0 if there was nothing to do.
 
         `most` limits the batch size.
         """
-        forgotten = self._forget(self._buffer.expired_before(progress) - self._within_ms)
-        rows = self._buffer.peek(progress, most)
+        forgotten = sum([seen.forget(progress) for seen in states.values()])
+        rows = ordered.peek(most)
         if rows is None:
             return forgotten
-        is_first = pl.Series(self._remember(rows.frame[GROUP_KEY].to_list(), rows.times.tolist()))
-        kept = rows.frame.filter(is_first)
-        if kept.height < rows.frame.height:
-            self._context.drop(DUPLICATE, rows.frame.filter(~is_first))
+        frame = kept = with_tasks(rows.frame, rows.spans)
+        ids = frame[GROUP_KEY].to_list()
+        times = rows.times.tolist()
+        is_first = []
+        for partition, start, stop in rows.spans:
+            is_first += states[partition].remember(ids[start:stop], times[start:stop])
+        if not all(is_first):
+            flags = pl.Series(is_first)
+            kept = filter_rows(frame, flags)
+            self._context.drop(DUPLICATE, filter_rows(frame, ~flags))
         self._context.emit(kept, self._context.values(0, kept))
-        self._buffer.consume(rows.frame.height)
-        return rows.frame.height
+        ordered.consume(frame.height)
+        return frame.height
 
-    def _remember(self, ids: list[bytes | None], times: list[int]) -> list[bool]:
+
+class SeenIds(OrderedBuffer):
+    """The waiting records and the remembered ids of one partition."""
+
+    def __init__(self, context: OperatorContext, within_ms: int) -> None:
+        super().__init__(context)
+        self._within_ms = within_ms
+        self._budget = context.clock.budget
+        self._oldest = UNKNOWN  # No "e" entry is earlier than this.
+
+    def remember(self, ids: list[bytes | None], times: list[int]) -> list[bool]:
         """Return for each record whether its id is new within the deduplication period, and store the new ids."""
         distinct = [id_ for id_ in dict.fromkeys(ids) if id_ is not None]
-        stored = self._store.get_many([_ID + id_ for id_ in distinct])
+        stored = self.store.get_many([_ID + id_ for id_ in distinct])
         known = {id_: key_time(data) for id_, data in zip(distinct, stored, strict=True) if data is not None}
         is_first = []
         expiring = []
@@ -69,7 +92,7 @@ class DeduplicationOperator:
             is_first.append(is_new)
             if is_new and id_ is not None:
                 known[id_] = time
-                self._store.put(_ID + id_, time_key(time))
+                self.store.put(_ID + id_, time_key(time))
                 expiring.append(id_)
                 size += len(id_) + 2
                 if size >= _EXPIRY_BYTES:
@@ -82,18 +105,23 @@ class DeduplicationOperator:
 
     def _schedule(self, ids: list[bytes], time: int) -> None:
         """Index ids under the time at which they were seen. The index is used to delete expired ids."""
-        self._store.put(_EXPIRY + time_key(time) + ids[-1], msgspec.msgpack.encode(ids))
+        self._oldest = min(self._oldest, time)
+        self.store.put(_EXPIRY + time_key(time) + ids[-1], msgspec.msgpack.encode(ids))
 
-    def _forget(self, before: int) -> int:
-        """Delete the ids stored before a time, within the commit's time budget. Return the number examined."""
+    def forget(self, progress: InputProgress) -> int:
+        """Delete the expired ids, within the commit's time budget. Return the number examined."""
+        if progress.combined.closing - self._within_ms <= self._oldest:
+            return 0
+        before = self.expired_before(progress) - self._within_ms
         count = 0
-        for key, data in self._store.range(_EXPIRY, _EXPIRY + time_key(before)):
-            ids = [_ID + id_ for id_ in msgspec.msgpack.decode(data)]
-            for id_key, time in zip(ids, self._store.get_many(ids), strict=True):
-                if time is not None and key_time(time) < before:
-                    self._store.delete(id_key)
-            self._store.delete(key)
-            count += len(ids)
-            if self._context.clock.budget.is_spent:
+        for key, data in self.store.range(_EXPIRY, _EXPIRY + time_key(FUTURE)) if before > self._oldest else ():
+            self._oldest = key_time(key[1:])
+            if self._oldest >= before or (count and self._budget.is_spent):
                 break
+            ids = [_ID + id_ for id_ in msgspec.msgpack.decode(data)]
+            for id_key, time in zip(ids, self.store.get_many(ids), strict=True):
+                if time is not None and key_time(time) < before:
+                    self.store.delete(id_key)
+            self.store.delete(key)
+            count += len(ids)
         return count

@@ -1,8 +1,8 @@
-"""Creates the operator for a node of the topology."""
+"""Lists the kinds of stateful steps, and creates the operator for a node of the topology."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from moldau.streams.aggregation.session_sliding.sessions import Sessions
@@ -33,7 +33,9 @@ from moldau.streams.dsl.table_lookups import CurrentLookupNode, ExactLookupNode,
 from moldau.streams.dsl.tables import ForeignKeyJoinNode, LatestRowsNode, MatchNode, TableJoinNode
 from moldau.streams.dsl.topology import OperatorNode
 from moldau.streams.dsl.windowing import SessionNode, SlidingNode
-from moldau.streams.execution.operator import Operator, OperatorContext
+from moldau.streams.execution.input_rows import InputRows
+from moldau.streams.execution.operator import InputProgress, Operator, OperatorContext, PartitionOperator, StepContext
+from moldau.streams.execution.step_kind import Traits
 from moldau.streams.operators.async_calls import AsyncOperator
 from moldau.streams.operators.captured_table import CapturedTable
 from moldau.streams.operators.clock_filter import ClockFilter
@@ -60,9 +62,11 @@ from moldau.streams.operators.versions.group_versions import GroupVersions
 from moldau.streams.operators.versions.join_versions import JoinVersions
 from moldau.streams.operators.versions.keyed_versions import KeyedVersions
 from moldau.streams.operators.versions.topic_versions import TopicVersions
+from moldau.streams.state.time_progress import TimeProgress
 
-# Each class takes its node and the context.
-OPERATORS: dict[type[OperatorNode], Callable[[Any, OperatorContext], Operator]] = {
+Kind = type[Operator[Any]] | type[PartitionOperator]
+
+OPERATORS: dict[type[OperatorNode], Kind] = {
     AsofJoinNode: AsofJoin,
     AsyncNode: AsyncOperator,
     CapturedRowsNode: CapturedTable,
@@ -96,22 +100,43 @@ OPERATORS: dict[type[OperatorNode], Callable[[Any, OperatorContext], Operator]] 
     TableJoinNode: JoinedTable,
     TopicVersionsNode: TopicVersions,
 }
-# These operators run Python code for each row, even in a large batch.
-ROW_BY_ROW = {
-    AsofJoinNode,
-    DeduplicationNode,
-    ExactLookupNode,
-    FinalResultsNode,
-    GroupVersionsNode,
-    JoinedRowsNode,
-    JoinVersionsNode,
-    KeyedRowsNode,
-    KeyedVersionsNode,
-    MaterializedNode,
-    TableLookupNode,
-    TopicVersionsNode,
-}
 
 
-def create_operator(node: OperatorNode, context: OperatorContext) -> Operator:
-    return OPERATORS[type(node)](node, context)
+def kind_of(node: OperatorNode) -> Kind:
+    """Return the class that runs a node. Raise TypeError if there is none."""
+    if type(node) not in OPERATORS:
+        raise TypeError(f"no operator runs a {type(node).__name__}: add one to OPERATORS")
+    return OPERATORS[type(node)]
+
+
+def traits_of(node: OperatorNode) -> Traits:
+    return kind_of(node).traits(node)
+
+
+def create_operator(node: OperatorNode, context: StepContext) -> Operator[Any]:
+    kind = kind_of(node)
+    return kind(node, context) if issubclass(kind, Operator) else _EachPartition(kind, node, context)
+
+
+class _EachPartition(Operator[PartitionOperator]):
+    """Runs a `PartitionOperator`."""
+
+    combines_partitions = False
+
+    def __init__(self, kind: type[PartitionOperator], node: OperatorNode, context: StepContext) -> None:
+        super().__init__(node, context)
+        self._result_delay_ms = kind.traits(node).grace_ms
+        self._kind = kind
+        self._node = node
+
+    def open(self, context: OperatorContext) -> PartitionOperator:
+        return self._kind(self._node, context)
+
+    def advance(
+        self, states: Mapping[int, PartitionOperator], inputs: Sequence[InputRows], progress: InputProgress, now_ms: int
+    ) -> list[TimeProgress]:
+        (operator,) = states.values()
+        for rows in inputs:
+            for _, sender, frame in rows.frames():
+                operator.add(sender, frame)
+        return [operator.advance(progress, now_ms)]

@@ -30,7 +30,8 @@ from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.dsl.final_results import FinalResultsNode
 from moldau.streams.dsl.topology import REVISE_FOR
 from moldau.streams.dsl.windows import milliseconds
-from moldau.streams.execution.operator import VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.input_rows import Sender
+from moldau.streams.execution.operator import VALUE, InputProgress, OperatorContext, PartitionOperator
 from moldau.streams.state.keyed_store import key_time, time_key
 from moldau.streams.state.time_progress import TimeProgress
 from moldau.streams.tracing.columns import without_trace
@@ -60,7 +61,7 @@ _decode_result = msgspec.msgpack.Decoder(HeldResult).decode
 _decode_numbers = msgspec.msgpack.Decoder(list[int]).decode
 
 
-class FinalResults:
+class FinalResults(PartitionOperator):
     """Buffers window results, cancels the retracted ones, and emits the rest when their window has closed."""
 
     def __init__(self, node: FinalResultsNode, context: OperatorContext) -> None:

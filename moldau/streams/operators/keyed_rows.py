@@ -21,10 +21,12 @@ from moldau.streams.dsl.consistency import emits_each_record
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.sinks import TOPIC_END, OutputKeysNode
 from moldau.streams.execution.changes import RowChanges
-from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.input_rows import Sender
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext
+from moldau.streams.execution.step_kind import Combination, Traits, table_traits
 from moldau.streams.execution.table_queries import StoredTable
 from moldau.streams.state.formats.metadata_format import plain_value, with_metadata
-from moldau.streams.state.key_claims import VISIBLE, update_claims, visible_value
+from moldau.streams.state.key_claims import VISIBLE, claimed_key, update_claims, visible_value
 from moldau.streams.state.keyed_store import time_key
 from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
@@ -90,6 +92,10 @@ class KeyedRows(_ClaimedKeys):
     old row is removed.
     """
 
+    @staticmethod
+    def traits(node: KeyedRowsNode) -> Traits:
+        return Traits() if node.is_windowed else table_traits(Combination(claimed_key))
+
     def __init__(self, node: KeyedRowsNode, context: OperatorContext) -> None:
         """Set up the operator that builds a table from re-keyed rows."""
         super().__init__(context)
@@ -143,6 +149,10 @@ class OutputKeys(_ClaimedKeys):
     Each row's newest value in a commit is passed on. When a row is deleted or gets another key, its old key must be
     updated in the topic. If another row still has the old key, that row is written. Otherwise a tombstone is written.
     """
+
+    @staticmethod
+    def traits(node: OutputKeysNode) -> Traits:
+        return Traits() if node.is_routed else table_traits(Combination(claimed_key))
 
     def __init__(self, node: OutputKeysNode, context: OperatorContext) -> None:
         """Set up the operator that keeps an output topic correct when several rows can have the same key."""

@@ -17,7 +17,9 @@ from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.columnar.frames import cells, frame_of, take_columns
 from moldau.streams.dsl.tables import LatestRowsNode
 from moldau.streams.execution.changes import NEW, OLD, RowChanges
-from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.input_rows import Sender
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext
+from moldau.streams.execution.step_kind import Combination, Traits, ValueForm, table_traits
 from moldau.streams.execution.table_queries import StoredTable
 from moldau.streams.state.formats.metadata_format import plain_value, with_metadata
 from moldau.streams.state.packed_map import COLUMN_MIN
@@ -26,6 +28,12 @@ from moldau.streams.state.time_progress import TimeProgress
 
 class LatestRows(StoredTable):
     """Keeps the latest value of each key. A change has the timestamp and headers of the record that caused it."""
+
+    @staticmethod
+    def traits(_node: LatestRowsNode) -> Traits:
+        return table_traits(
+            Combination(bytes), has_event_time=False, ignores_time=True, is_packed=True, value_form=ValueForm.STORED
+        )
 
     def __init__(self, node: LatestRowsNode, context: OperatorContext) -> None:
         """Set up the operator that keeps the latest value of each key."""

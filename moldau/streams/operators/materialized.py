@@ -22,7 +22,9 @@ from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.columnar.frames import cells
 from moldau.streams.dsl.materialized import MaterializedNode
 from moldau.streams.execution.changes import RowChanges
-from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.input_rows import Sender
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext
+from moldau.streams.execution.step_kind import Combination, Traces, Traits, table_traits
 from moldau.streams.execution.table_queries import StoredTable
 from moldau.streams.state.time_progress import TimeProgress
 
@@ -37,6 +39,11 @@ def content_digest(content: bytes) -> bytes:
     return sha256(content).hexdigest()[:_DIGEST_DIGITS].encode()
 
 
+def _digest_of(key: bytes) -> bytes:
+    """Return the digest with which a `numbered_key` starts."""
+    return key.partition(b"-")[0]
+
+
 def numbered_key(digest: bytes, number: int) -> bytes:
     """Return a generated key for one of several identical rows. `digest` is their hash, and `number` counts from 1."""
     return b"%s-%d" % (digest, number)
@@ -44,6 +51,13 @@ def numbered_key(digest: bytes, number: int) -> bytes:
 
 class MaterializedRows(StoredTable):
     """Applies results and retractions to a stored table, and emits the changes of its rows."""
+
+    @staticmethod
+    def traits(node: MaterializedNode) -> Traits:
+        if node.is_keyed:
+            return table_traits(Combination(lambda key: key[1:]), traces=Traces.BY_KEY)
+        combination = Combination(lambda key: _digest_of(key[1:]))
+        return table_traits(combination, traces=Traces.BY_KEY, input_key=content_digest, result_key=_digest_of)
 
     def __init__(self, node: MaterializedNode, context: OperatorContext) -> None:
         """Set up the operator that applies results and their retractions to a stored table."""

@@ -15,17 +15,22 @@ The queues use the store keys that start with "q" or "Q".
 from __future__ import annotations
 
 import struct
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, ChangeKind, concat_rows
+from moldau.streams.columnar.batch import CHANGE, ChangeKind
+from moldau.streams.columnar.owners import Span
+from moldau.streams.columnar.row_ranges import RowRange, gathered
+from moldau.streams.dsl.plan import OperatorPlan
 from moldau.streams.dsl.topology import REVISE_FOR, SourceNode
-from moldau.streams.execution.operator import InputProgress, OperatorContext, Sender
+from moldau.streams.execution.input_rows import InputRows
+from moldau.streams.execution.operator import InputProgress, OperatorContext, PartitionState, StepContext
 from moldau.streams.execution.stream_time import Timestamps
 from moldau.streams.state.row_queue import PEEK_BYTES, RowQueue
-from moldau.streams.state.time_progress import FUTURE, UNKNOWN, TimeProgress
+from moldau.streams.state.time_progress import FUTURE, TimeProgress
 
 _NAME = struct.Struct(">HIQ")  # encodes a queue's name from its input, partition and run number
 _LAST_RUN = 1 << 63
@@ -36,79 +41,47 @@ OrderKey = tuple[int, QueueId]
 
 
 class OrderedRows(NamedTuple):
-    """Rows in processing order, with each row's ordering time, which never decreases, and its input number."""
+    """Rows in processing order, with each row's ordering time and its input number.
+
+    `spans` says where each partition's rows are. The times never decrease within a span.
+    """
 
     frame: pl.DataFrame
     times: Timestamps
     inputs: Timestamps
+    spans: Sequence[Span]
 
 
-class OrderedBuffer:
-    """Buffers an operator's input, and releases it in timestamp order.
+class OrderedBuffer(PartitionState):
+    """Holds the rows of one partition that wait for their turn."""
 
-    In `advance`, call `peek` and `consume` any number of times, and then `save`.
-    """
-
-    def __init__(self, context: OperatorContext, *, waits: bool = True) -> None:
-        self._waits = waits
-        self._store = context.store
-        self._queues: dict[QueueId, RowQueue] = {
-            _NAME.unpack(name): RowQueue(self._store, name) for name in RowQueue.names(self._store)
+    def __init__(self, context: OperatorContext) -> None:
+        self.store = context.store
+        self.queues: dict[QueueId, RowQueue] = {
+            _NAME.unpack(name): RowQueue(self.store, name) for name in RowQueue.names(self.store)
         }
-        self._runs = {Sender(input, partition): run for input, partition, run in sorted(self._queues)}
-        self._interleaved = {
-            index
-            for index, source in context.plan.inputs.items()
-            if not isinstance(source.root.what, SourceNode) and not source.step.is_updating
-        }
-        self._peeked: list[RowQueue] = []
-        self._origins: Timestamps = np.empty(0, np.int64)  # for each peeked row, the index of its queue in `_peeked`
+        self.interleaved = _interleaved_inputs(context.plan)
+        self._runs = {(input, partition): run for input, partition, run in sorted(self.queues)}
 
-    def add(self, sender: Sender, frame: pl.DataFrame) -> None:
-        """Append rows to the queue of the input partition that sent them.
+    def is_due(self, _now_ms: int) -> bool:
+        return False
 
-        Repartitioned rows start a new queue if their times go backwards.
-        """
-        run = self._runs.get(sender, 0)
-        if sender.input in self._interleaved:
-            if not frame[STREAM_TIME].is_sorted():
-                frame = frame.sort(STREAM_TIME, maintain_order=True)
-            last = self._queues.get((*sender, run))
-            if last and frame[STREAM_TIME][0] < last.last_time:
-                run = self._runs[sender] = run + 1
-        if (*sender, run) not in self._queues:
-            self._queues[*sender, run] = RowQueue(self._store, _NAME.pack(*sender, run))
-        self._queues[*sender, run].append(frame)
-
-    def peek(self, progress: InputProgress, rows: int) -> OrderedRows | None:
-        """Return up to `rows` of the next rows without removing them, or None if no row can be released yet."""
-        limit = self._limit(progress) if self._waits else (FUTURE, (0, 0, 0))
-        heads = sorted((queue.first_time, name) for name, queue in self._queues.items() if queue)
-        heads = [head for head in heads if head <= limit]
-        if not heads:
-            return None
-        peeked: dict[QueueId, tuple[pl.DataFrame, Timestamps]] = {}
-        for head in heads:
-            if head > limit:
-                break
-            queue = self._queues[head[1]]
-            frame = queue.peek(rows, PEEK_BYTES // len(heads))
-            times = np.maximum(np.maximum.accumulate(frame[STREAM_TIME].to_numpy()), queue.first_time)
-            peeked[head[1]] = frame, times
-            if frame.height < len(queue):
-                limit = min(limit, (int(times[-1]), head[1]))
-        return self._merged(dict(sorted(peeked.items())), limit, rows)
-
-    def consume(self, rows: int) -> None:
-        """Remove the first `rows` rows that the last `peek` returned."""
-        for queue, count in zip(self._peeked, np.bincount(self._origins[:rows]).tolist(), strict=False):
-            if count:
-                queue.consume(count)
+    def append(self, input: int, sender: int, rows: RowRange) -> None:
+        """Append rows to their sender's queue. Repartitioned rows start a new queue if their times go backwards."""
+        name = input, sender, self._runs.get((input, sender), 0)
+        queue = self.queues.get(name)
+        if input in self.interleaved and queue and rows.times[0] < queue.last_time:
+            name = input, sender, name[2] + 1
+            self._runs[input, sender] = name[2]
+            queue = None
+        if queue is None:
+            queue = self.queues[name] = RowQueue(self.store, _NAME.pack(*name))
+        queue.append_range(rows)
 
     @property
     def next_time(self) -> int:
         """The time of the first waiting row, or FUTURE."""
-        return min((queue.first_time for queue in self._queues.values() if queue), default=FUTURE)
+        return min([queue.first_time for queue in self.queues.values() if queue], default=FUTURE)
 
     def expired_before(self, progress: InputProgress) -> int:
         """Return the time before which no more records are expected. Older state may be deleted.
@@ -119,46 +92,150 @@ class OrderedBuffer:
 
     def save(self, progress: InputProgress) -> TimeProgress:
         """Store the waiting rows, and return the input's time progress, capped at the earliest waiting row."""
-        for queue in self._queues.values():
-            queue.save()
-        self._queues = {name: queue for name, queue in self._queues.items() if queue}
-        if not self._queues:
+        if not self.queues:
             return progress.combined
-        return progress.combined.held_back(min(queue.earliest for queue in self._queues.values()))
+        for queue in self.queues.values():
+            queue.save()
+        self.queues = {name: queue for name, queue in self.queues.items() if queue}
+        if not self.queues:
+            return progress.combined
+        return progress.combined.held_back(min([queue.earliest for queue in self.queues.values()]))
 
-    def _limit(self, progress: InputProgress) -> OrderKey:
+
+class OrderedInput:
+    """Releases the rows of several partitions in timestamp order, during one commit.
+
+    Call `peek` and `consume` any number of times, and then `save` of each buffer. Without `waits`, no row waits for a
+    sender that is behind.
+    """
+
+    def __init__(
+        self,
+        buffers: Mapping[int, OrderedBuffer],
+        inputs: Sequence[InputRows],
+        progress: InputProgress,
+        *,
+        waits: bool = True,
+    ) -> None:
+        for rows in inputs:
+            is_interleaved = rows.input in next(iter(buffers.values())).interleaved
+            for owner, sender, part in rows.ranges(by_time=is_interleaved):
+                buffers[owner].append(rows.input, sender, part)
+        self._unfinished = {partition: buffer for partition, buffer in buffers.items() if buffer.queues}
+        self._is_blocked = waits and not progress.is_complete
+        senders = progress.senders.items() if waits and self._unfinished else ()
+        # The lowest sort key that a future row of each active sender can have, if none of its rows is waiting.
+        self._floors = sorted(
+            (sent.closing, (*sender, _LAST_RUN)) for sender, sent in senders if not sent.idle and not sent.ended
+        )
+        self._peeked: list[RowQueue] = []
+        self._origins: Timestamps = np.empty(0, np.int64)  # for each peeked row, the index of its queue in `_peeked`
+        self._emptied: list[int] = []  # the partitions that have no rows to release after the peeked ones
+
+    def peek(self, most: int) -> OrderedRows | None:
+        """Return up to `most` of the next rows without removing them, or None if no row can be released yet."""
+        if self._is_blocked:
+            return None
+        self._emptied = []
+        heads: list[tuple[QueueId, RowQueue, list[RowRange]]] = []
+        spans = []
+        size = 0
+        for partition, buffer in self._unfinished.items():
+            released, is_all = self._released(buffer, most - size)
+            count = sum([len(rows.times) for _, _, ranges in released for rows in ranges])
+            if count:
+                heads += released
+                spans.append((partition, size, min(size + count, most)))
+                size += count
+            if is_all and size <= most:
+                self._emptied.append(partition)
+            if not is_all or size >= most:
+                break
+        return self._merged(heads, spans, size) if spans else None
+
+    def consume(self, count: int) -> None:
+        """Remove the first `count` rows that the last `peek` returned."""
+        for queue, rows in zip(self._peeked, np.bincount(self._origins[:count]).tolist(), strict=False):
+            if rows:
+                queue.consume(rows)
+        for partition in self._emptied if count == len(self._origins) else ():
+            del self._unfinished[partition]
+
+    def _limit(self, buffer: OrderedBuffer) -> OrderKey:
         """Return the lowest sort key that a future row can have. Buffered rows up to that key can be released."""
-        if not progress.is_complete:
-            return UNKNOWN, (0, 0, 0)
         limit = FUTURE, (0, 0, 0)
-        for sender, sent in progress.senders.items():
-            if not sent.idle and not sent.ended:
-                queue = None if sender.input in self._interleaved else self._queues.get((*sender, 0))
-                time = max(sent.closing, queue.last_time) if queue else sent.closing
-                limit = min(limit, (time, (*sender, _LAST_RUN)))
+        for floor in self._floors:
+            if floor >= limit:
+                break
+            time, (input, sender, _) = floor
+            queue = None if input in buffer.interleaved else buffer.queues.get((input, sender, 0))
+            limit = min(limit, (max(time, queue.last_time), floor[1])) if queue else floor
         return limit
 
+    def _released(
+        self, buffer: OrderedBuffer, most: int
+    ) -> tuple[list[tuple[QueueId, RowQueue, list[RowRange]]], bool]:
+        """Return the leading rows of a partition's queues that can be released, and whether there are no others.
+
+        The queues are sorted by name. Each gives at most `most` rows.
+        """
+        limit = self._limit(buffer)
+        is_all = True
+        heads = sorted([(queue.first_time, name) for name, queue in buffer.queues.items() if queue])
+        peeked = []
+        for head in heads:
+            if head > limit:
+                break
+            queue = buffer.queues[head[1]]
+            ranges = queue.peek_ranges(most, PEEK_BYTES // len(heads))
+            peeked.append((head[1], queue, ranges))
+            if sum([len(rows.times) for rows in ranges]) < len(queue):
+                last = ranges[-1].times.item(-1), head[1]
+                is_all = is_all and last > limit
+                limit = min(limit, last)
+        peeked.sort(key=lambda head: head[0])
+        for name, _, ranges in peeked:
+            _keep_until(ranges, limit[0] if name <= limit[1] else limit[0] - 1)
+        return peeked, is_all
+
     def _merged(
-        self, peeked: dict[QueueId, tuple[pl.DataFrame, Timestamps]], limit: OrderKey, rows: int
+        self, heads: Sequence[tuple[QueueId, RowQueue, list[RowRange]]], spans: list[Span], size: int
     ) -> OrderedRows:
-        """Merge the leading rows of several queues in order, up to the position `limit` and at most `rows` rows."""
-        frames = []
-        queue_times = []
-        for name, (frame, times) in peeked.items():
-            count = int(np.searchsorted(times, limit[0], "right" if name <= limit[1] else "left"))
-            frames.append(frame[:count])
-            queue_times.append(times[:count])
-        self._peeked = [self._queues[name] for name in peeked]
-        self._origins = np.repeat(np.arange(len(peeked)), [len(times) for times in queue_times])
-        frame = frames[0]
-        times = queue_times[0]
-        if len(peeked) > 1:
-            times = np.concatenate(queue_times)
-            order = np.argsort(times, kind="stable")[:rows]
-            frame = concat_rows(frames)[order]
+        """Merge the `size` leading rows of several queues, partition by partition, up to the end of the last span."""
+        ranges = [rows for _, _, ranges in heads for rows in ranges]
+        self._peeked = [queue for _, queue, _ in heads]
+        numbers = [number for number, head in enumerate(heads) for _ in head[2]]
+        self._origins = np.array(numbers).repeat([len(rows.times) for rows in ranges])
+        times = np.concatenate([rows.times for rows in ranges])
+        order = None
+        if len(heads) > 1 or size > spans[-1][2]:
+            if len(spans) == 1:
+                order = times.argsort(kind="stable")
+            else:
+                counts = np.diff([*(start for _, start, _ in spans), size])
+                order = np.lexsort([times, np.arange(len(spans)).repeat(counts)])
+            order = order[: spans[-1][2]]
             times = times[order]
             self._origins = self._origins[order]
-        return OrderedRows(frame, times, np.array([name[0] for name in peeked])[self._origins])
+        inputs = np.array([name[0] for name, _, _ in heads])[self._origins]
+        return OrderedRows(gathered(ranges, order), times, inputs, spans)
+
+
+def _interleaved_inputs(plan: OperatorPlan) -> set[int]:
+    """Return the inputs whose senders mix the rows of several source partitions, and send no retractions."""
+    return {
+        index
+        for index, source in plan.inputs.items()
+        if not isinstance(source.root.what, SourceNode) and not source.step.is_updating
+    }
+
+
+def _keep_until(ranges: list[RowRange], time: int) -> None:
+    """Remove the rows after `time` from the end of a queue's ranges."""
+    while ranges and ranges[-1].times.item(-1) > time:
+        last = ranges.pop()
+        if count := int(last.times.searchsorted(time, "right")):
+            ranges.append(last.head(count))
 
 
 def whole_updates(frame: pl.DataFrame) -> int:
@@ -171,10 +248,10 @@ def whole_updates(frame: pl.DataFrame) -> int:
     return int(np.flatnonzero(frame[CHANGE].to_numpy() != ChangeKind.UPDATE_BEFORE).max(initial=-1)) + 1
 
 
-def input_values(context: OperatorContext, rows: OrderedRows) -> list[Any]:
-    """Decode the value of each row with the type of its input."""
+def input_values(context: StepContext, frame: pl.DataFrame, inputs: Timestamps) -> list[Any]:
+    """Decode the value of each row with the type of its input. `inputs` has each row's input number."""
     types = [source.step.value.type for source in context.plan.inputs.values()]
     if types.count(types[0]) == len(types):
-        return context.values(0, rows.frame)
-    by_input = [iter(context.values(index, rows.frame.filter(rows.inputs == index))) for index in range(len(types))]
-    return [next(by_input[index]) for index in rows.inputs.tolist()]
+        return context.values(0, frame)
+    by_input = [iter(context.values(index, frame.filter(inputs == index))) for index in range(len(types))]
+    return [next(by_input[index]) for index in inputs.tolist()]

@@ -10,21 +10,25 @@ tolerated, the key's state is serialized after each call, so that it can be rest
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from heapq import heappop, heappush
-from itertools import chain
+from itertools import chain, count
 from typing import Any, cast
 
 import polars as pl
 
 from moldau.streams.columnar.batch import TIME
+from moldau.streams.columnar.owners import Owners, Span, span_owners, task_column
 from moldau.streams.dsl.plan import OperatorPlan
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.topology import calls_functions
 from moldau.streams.execution.error_handling import RECORD_ERRORS, reported_row
-from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.ordered_buffer import OrderedBuffer, OrderedRows, input_values
+from moldau.streams.execution.input_rows import InputRows
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, Operator, OperatorContext, StepContext
+from moldau.streams.execution.step_kind import Traits, ValueForm
+from moldau.streams.execution.table_queries import QueryableStates
+from moldau.streams.operators.ordered_buffer import OrderedBuffer, OrderedInput, OrderedRows, input_values
 from moldau.streams.operators.processor_context import CallContext
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.processor_state import EVENT_TIMERS, EXPIRIES, NEVER, WALL_TIMERS, KeyState, ProcessorStates
@@ -33,6 +37,9 @@ from moldau.worker.user_code import sync_result
 
 _LOADED_KEYS = 4096
 _DECODED_ROWS = 1024  # This many rows are decoded at once, so that they stay in the CPU cache until they are used.
+_NO_ROWS = pl.DataFrame()
+
+_Record = tuple[Any, int, int]  # a value, its timestamp and its stream time
 
 
 def processor_states(plan: OperatorPlan, store: KeyedStore) -> ProcessorStates:
@@ -42,14 +49,46 @@ def processor_states(plan: OperatorPlan, store: KeyedStore) -> ProcessorStates:
     return ProcessorStates(store, node.name, node.state, [step.value.type for step in steps], node.migrate)
 
 
-class ProcessOperator:
-    """Runs a user's `on_record` and `on_timer` functions, with state and timers for each key."""
+class ProcessorPartition(OrderedBuffer, QueryableStates):
+    """The waiting records, the states and the timers of one partition."""
 
-    def __init__(self, node: ProcessNode, context: OperatorContext) -> None:
+    def __init__(self, context: OperatorContext) -> None:
+        super().__init__(context)
         self.states = processor_states(context.plan, context.store)
+        self.context = context
+        self._committed = self.states.reading(cast(KeyedStore, context.store.view))
+
+    def is_due(self, now_ms: int) -> bool:
+        return self.states.first(WALL_TIMERS) <= now_ms
+
+    def replay_problem(self) -> str:
+        if self.states.first(WALL_TIMERS) == NEVER:
+            return ""
+        return f"{self.context.plan.what.name} sets wall-clock timers, and there is no record of which have fired"
+
+    def state_of(self, key: bytes) -> Any:
+        return self._committed.get(key)
+
+    def states_between(self, start: bytes, stop: bytes | None) -> Iterator[tuple[bytes, Any]]:
+        return self._committed.items(start, stop)
+
+    def save_states(self) -> None:
+        """Write the loaded states to the store, and report any that cannot be serialized."""
+        for key, error in self.states.save() if self.states.loaded else ():
+            self.context.fail(0, {GROUP_KEY: key}, error)
+
+
+class ProcessOperator(Operator[ProcessorPartition]):
+    """Runs a user's `on_record` and `on_timer` functions, with state and timers for each key.
+
+    The partitions of a batch take turns. `_partition` is the one whose functions are being called.
+    """
+
+    _partition: ProcessorPartition
+
+    def __init__(self, node: ProcessNode, context: StepContext) -> None:
+        super().__init__(node, context)
         self._node = node
-        self._context = context
-        self._buffer = OrderedBuffer(context)
         self._ctx = CallContext(node, context.plan.step.value)
         self._is_tolerant = any(map(context.is_tolerant, context.plan.inputs))
         self._rows: OrderedRows | None = None
@@ -63,18 +102,34 @@ class ProcessOperator:
         self._calls_functions = any(map(calls_functions, context.plan.step.next))
         self._most_outputs = 1 if self._calls_functions else NEVER
 
-    def add(self, sender: Sender, frame: pl.DataFrame) -> None:
-        self._buffer.add(sender, frame)
+    @staticmethod
+    def traits(_node: ProcessNode) -> Traits:
+        return Traits(follows_clock=True, value_form=ValueForm.ANY_JSON)
 
-    def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
-        """Run the user's processor on pending records and due timers, and return the output's time progress."""
+    def open(self, context: OperatorContext) -> ProcessorPartition:
+        return ProcessorPartition(context)
+
+    def advance(
+        self,
+        states: Mapping[int, ProcessorPartition],
+        inputs: Sequence[InputRows],
+        progress: InputProgress,
+        now_ms: int,
+    ) -> list[TimeProgress]:
+        """Run the user's processor on pending records and due timers, and return the outputs' time progress."""
         self._ctx.now = now_ms
-        is_done = self._context.in_pieces(partial(self._work, progress))
-        self._save()
-        result = self._buffer.save(progress)
-        return result if is_done else result.held_back(self.states.first(EVENT_TIMERS))
+        ordered = OrderedInput(states, inputs, progress)
+        is_done = self._context.in_pieces(partial(self._work, states, ordered, progress))
+        results = []
+        for partition in states.values():
+            partition.save_states()
+            result = partition.save(progress)
+            results.append(result if is_done else result.held_back(partition.states.first(EVENT_TIMERS)))
+        return results
 
-    def _work(self, progress: InputProgress, most: int) -> int:
+    def _work(
+        self, partitions: Mapping[int, ProcessorPartition], ordered: OrderedInput, progress: InputProgress, most: int
+    ) -> int:
         """Process a batch of records and the timers due among them. Return the number of items handled.
 
         `most` limits the batch size.
@@ -82,58 +137,83 @@ class ProcessOperator:
         ctx = self._ctx
         self._most = most
         self._fired = 0
-        expired = self._expire(progress) if self._node.ttl_ms is not None else 0
-        rows = self._rows = self._buffer.peek(progress, most)
-        until = min(progress.combined.closing, self._buffer.next_time) if rows is None else int(rows.times[-1])
-        ctx.due = self.states.due(EVENT_TIMERS, until, most)  # A sorted list is a valid heap.
+        rows = self._rows = ordered.peek(most)
+        ctx.frame = _NO_ROWS if rows is None else rows.frame
+        records = iter(()) if rows is None else self._decoded(rows)
+        stops = {} if rows is None else {number: stop for number, _, stop in rows.spans}
+        keys = [] if rows is None else rows.frame[GROUP_KEY].to_list()
+        emitted: list[Span] = []
+        done = expired = 0
+        for number, self._partition in partitions.items():
+            first_output = len(ctx.outputs)
+            stop = stops.get(number, done)
+            expired += self._expire(progress) if self._node.ttl_ms is not None else 0
+            done += self._run_partition(progress, keys[done:stop], done, records)
+            if len(ctx.outputs) > first_output:
+                emitted.append((number, first_output, len(ctx.outputs)))
+            if done < stop or done + expired >= most or self._is_full():
+                break
+        if rows is not None:
+            ordered.consume(done)
+        if emitted:
+            emit = partial(self._emit, span_owners(emitted))
+            budget = self._context.clock.budget
+            self._most_outputs = budget.run(emit, self._most_outputs, calls_functions=self._calls_functions) or 1
+        return done + self._fired + expired
+
+    def _run_partition(self, progress: InputProgress, keys: list[bytes], start: int, records: Iterator[_Record]) -> int:
+        """Process the current partition's records and timers. Return the number of records processed.
+
+        `keys` has the keys of its records, which begin at row `start` of the batch.
+        """
+        ctx = self._ctx
+        partition = self._partition
+        states = partition.states
+        fired = self._fired
+        if self._rows is not None and keys:
+            until = self._rows.times.item(start + len(keys) - 1)
+        elif (until := progress.combined.closing) >= states.first(EVENT_TIMERS):
+            until = min(until, partition.next_time)
+        ctx.due = states.due(EVENT_TIMERS, until, self._most)  # A sorted list is a valid heap.
         has_timers = bool(ctx.due)
-        self._fence = ctx.due[-1] if len(ctx.due) == most else (NEVER, b"")
-        ctx.frame = pl.DataFrame() if rows is None else rows.frame
-        if rows is None:
-            done = 0
+        self._fence = ctx.due[-1] if len(ctx.due) == self._most else (NEVER, b"")
+        done = 0
+        if keys:
+            states.load(keys)
+            done = self._records(keys, start, records)
+        elif has_timers:
             self._fire_due(until)
-        else:
-            done = self._records(rows)
-            self._buffer.consume(done)
-        if not self._context.clock.once:
+        if states.first(WALL_TIMERS) <= ctx.now and not self._context.clock.once:
             self._fire_wall_timers(max(progress.combined.shown, 0))
         # Timers and expiry times are looked up in the store, so save the states now if either is used. Otherwise keep
         # the decoded states in memory until there are too many.
-        has_indexes = has_timers or self._fired or self._node.on_timer is not None or self._node.ttl_ms is not None
-        if has_indexes or len(self.states.loaded) >= _LOADED_KEYS:
-            self._save()
-        if ctx.outputs:
-            budget = self._context.clock.budget
-            self._most_outputs = budget.run(self._emit, self._most_outputs, calls_functions=self._calls_functions) or 1
-        return done + self._fired + expired
+        uses_indexes = self._node.on_timer is not None or self._node.ttl_ms is not None
+        if uses_indexes or has_timers or self._fired > fired or len(states.loaded) >= _LOADED_KEYS:
+            partition.save_states()
+        return done
 
-    def _save(self) -> None:
-        """Write the loaded states to the store, and report any that cannot be serialized."""
-        for key, error in self.states.save():
-            self._context.fail(0, {GROUP_KEY: key}, error)
-
-    def _emit(self, _most: int) -> int:
+    def _emit(self, owners: Owners, _most: int) -> int:
         frame, values = self._ctx.take_outputs(keeps_traces=self._context.clock.spans is not None)
-        self._context.emit(frame, values)
+        self._context.emit(frame.hstack([task_column(owners, frame.height)]), values)
         return frame.height
 
-    def _values(self, rows: OrderedRows) -> Iterator[list[Any]]:
-        """Yield the decoded values of the rows in small chunks."""
-        frame = pl.DataFrame([rows.frame[VALUE]])
-        for start in range(0, frame.height, _DECODED_ROWS):
-            at = slice(start, start + _DECODED_ROWS)
-            yield input_values(self._context, OrderedRows(frame[at], rows.times[at], rows.inputs[at]))
+    def _decoded(self, rows: OrderedRows) -> Iterator[_Record]:
+        """Return the value and the times of each row. The values are decoded in small chunks, when they are needed."""
+        frame = rows.frame[VALUE].to_frame()
+        chunks = (
+            input_values(self._context, frame.slice(start, _DECODED_ROWS), rows.inputs[start : start + _DECODED_ROWS])
+            for start in range(0, frame.height, _DECODED_ROWS)
+        )
+        return zip(chain.from_iterable(chunks), rows.frame[TIME].to_list(), rows.times.tolist(), strict=True)
 
-    def _records(self, rows: OrderedRows) -> int:
+    def _records(self, keys: list[bytes], start: int, records: Iterator[_Record]) -> int:
         """Call `on_record` for each row, firing due timers in between. Return the number of rows processed.
 
         It stops early when the limit on time, timers or outputs is reached.
         """
         ctx = self._ctx
-        states = self.states.loaded
+        states = self._partition.states.loaded
         budget = self._context.clock.budget
-        keys = rows.frame[GROUP_KEY].to_list()
-        self.states.load(keys)
         due = ctx.due
         outputs = ctx.outputs
         most = self._most_outputs
@@ -143,12 +223,11 @@ class ProcessOperator:
         call = self._call_or_undo if self._is_tolerant else self._call
         on_record = self._node.on_record
         if spans := self._context.clock.spans:
-            on_record = spans.for_rows(on_record, rows.frame)
+            on_record = spans.for_rows(on_record, ctx.frame.slice(start, len(keys)))
         is_plain = not self._is_tolerant and self._node.ttl_ms is None
-        columns = keys, chain.from_iterable(self._values(rows)), rows.frame[TIME].to_list(), rows.times.tolist()
-        for row, (key, value, time, stream_time) in enumerate(zip(*columns, strict=True)):
+        for row, key, (value, time, stream_time) in zip(count(start), keys, records, strict=False):
             if (due and due[0][0] <= stream_time and not self._fire_due(stream_time)) or stream_time >= fence:
-                return row
+                return row - start
             entry = states[key]
             # A record with a future timestamp is ahead of stream time, which never exceeds the wall clock. Before
             # processing such a record, fire its key's timers up to its timestamp.
@@ -171,13 +250,13 @@ class ProcessOperator:
             else:
                 call(key, entry, on_record, (value, ctx))
             if len(outputs) >= most or seconds() > deadline_s:
-                return row + 1
+                return row + 1 - start
         return len(keys)
 
     def _fire_due(self, until: int) -> bool:
         """Fire the event-time timers that are due by `until`. Return False if a work limit is reached first."""
         due = self._ctx.due
-        states = self.states.loaded
+        states = self._partition.states.loaded
         while due and due[0][0] <= until:
             if due[0] > self._fence or self._is_full():
                 return False
@@ -202,11 +281,11 @@ class ProcessOperator:
     def _fire_wall_timers(self, stream_time: int) -> None:
         """Fire the earliest due wall-clock timer of each key, until a work limit is reached."""
         now = self._ctx.now
-        for count, (_, key) in enumerate(self.states.due(WALL_TIMERS, now, self._most)):
-            if count and self._is_full():
+        for number, (_, key) in enumerate(self._partition.states.due(WALL_TIMERS, now, self._most)):
+            if number and self._is_full():
                 return
             self._fired += 1
-            entry = self.states.loaded[key]
+            entry = self._partition.states.loaded[key]
             entry.wall_timers_at = NEVER
             time, name = min(((time, name) for name, time in entry.wall_timers.items()), default=(NEVER, ""))
             if time <= now:
@@ -250,7 +329,7 @@ class ProcessOperator:
                 sync_result(result, "the function of process")
             entry.state = ctx.state
             if self._is_tolerant:
-                self.states.accept(key)
+                self._partition.states.accept(key)
         except RECORD_ERRORS as error:
             self._fail(error)
             return False
@@ -262,13 +341,13 @@ class ProcessOperator:
         """Call a user's function. If it fails, undo its changes to state, timers and outputs, and return False."""
         outputs = self._ctx.outputs
         had_state = entry.state is not None
-        count = len(outputs)
+        emitted = len(outputs)
         times = entry.expires, entry.timers.copy(), entry.wall_timers.copy()
         if self._call(key, entry, function, arguments):
             return True
-        entry.state = self.states.accepted_state(key) if had_state else None
+        entry.state = self._partition.states.accepted_state(key) if had_state else None
         entry.expires, entry.timers, entry.wall_timers = times
-        del outputs[count:]
+        del outputs[emitted:]
         return False
 
     def _fail(self, error: Exception) -> None:
@@ -276,16 +355,16 @@ class ProcessOperator:
         ctx = self._ctx
         rows = self._rows
         if ctx.row is None or rows is None:
-            self._context.fail(0, {GROUP_KEY: ctx.group, TIME: ctx.time}, error)
+            self._partition.context.fail(0, {GROUP_KEY: ctx.group, TIME: ctx.time}, error)
         else:
-            self._context.fail(int(rows.inputs[ctx.row]), reported_row(rows.frame, ctx.row), error)
+            self._partition.context.fail(int(rows.inputs[ctx.row]), reported_row(rows.frame, ctx.row), error)
 
     def _expire(self, progress: InputProgress) -> int:
         """Delete the states whose time to live has passed. Return the number of keys examined."""
-        until = min(self._buffer.expired_before(progress), self.states.first(EVENT_TIMERS))
-        due = self.states.due(EXPIRIES, until, self._most)
+        until = min(self._partition.expired_before(progress), self._partition.states.first(EVENT_TIMERS))
+        due = self._partition.states.due(EXPIRIES, until, self._most)
         for _, key in due:
-            entry = self.states.loaded[key]
+            entry = self._partition.states.loaded[key]
             entry.expires_at = NEVER
             if entry.expires <= until:
                 entry.state = None

@@ -11,14 +11,17 @@ from heapq import heappush
 from typing import Any
 
 import msgspec
+import numpy as np
 import polars as pl
 
 from moldau.serialization.structs.shapes import epoch_milliseconds
 from moldau.streams.columnar.batch import HEADERS, KEY, STREAM_TIME, TIME
+from moldau.streams.columnar.frames import drop_columns, frame_of, set_columns, take_rows
 from moldau.streams.columnar.headers import Header, pack_headers, unpack_headers
 from moldau.streams.columnar.serde import Broken, ValueSerde, key_of
 from moldau.streams.dsl.processors import NewHeaders, ProcessNode
 from moldau.streams.dsl.values.schema import FieldType, ValueType
+from moldau.streams.execution.operator import VALUE
 from moldau.streams.state.processor_state import KeyState
 from moldau.streams.tracing.columns import with_inherited_traces
 
@@ -136,8 +139,11 @@ class CallContext:
         }
         if headers.count(None) < len(headers):
             columns[HEADERS] = pl.Series(headers, dtype=pl.Binary)
-        frame = pl.DataFrame(columns)
-        if self.frame.height:
+        frame = frame_of([column.alias(name) for name, column in columns.items()])
+        if self.frame.height and None not in rows and HEADERS not in columns:  # the usual case, without a query
+            inherited = take_rows(drop_columns(self.frame, KEY, TIME, VALUE), np.array(rows))
+            frame = set_columns(inherited, [frame[KEY], frame[TIME]])
+        elif self.frame.height:
             inherited = self.frame[pl.Series(rows, dtype=pl.UInt32)]
             inherited = inherited.with_columns(frame[KEY], frame[TIME], pl.coalesce(STREAM_TIME, frame[STREAM_TIME]))
             if HEADERS in columns:

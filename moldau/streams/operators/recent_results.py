@@ -18,7 +18,9 @@ import polars as pl
 from moldau.streams.columnar.batch import CHANGE, TIME, concat_rows
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.dsl.materialized import RecentResultsNode
-from moldau.streams.execution.operator import InputProgress, OperatorContext, Sender
+from moldau.streams.execution.input_rows import Sender
+from moldau.streams.execution.operator import InputProgress, OperatorContext, PartitionOperator
+from moldau.streams.execution.step_kind import Traits
 from moldau.streams.execution.table_queries import QueryableOperator
 from moldau.streams.operators.materialized import content_digest, numbered_key
 from moldau.streams.state.formats.shuffle_format import frame_from_bytes, frame_to_bytes
@@ -32,7 +34,11 @@ _ZERO = time_key(0)
 _PAGE_ROWS = 1000
 
 
-class RecentResults(QueryableOperator):
+class RecentResults(PartitionOperator, QueryableOperator):
+    @staticmethod
+    def traits(_node: RecentResultsNode) -> Traits:
+        return Traits(sender_inputs=())
+
     def __init__(self, node: RecentResultsNode, context: OperatorContext) -> None:
         self._node = node
         self._store = context.store

@@ -16,8 +16,8 @@ from msgspec.msgpack import decode, encode
 from moldau.streams.aggregation.elements import canonical_json
 from moldau.streams.columnar.batch import KEY, ROW_KEY, TIME, ColumnBatch, internal_columns
 from moldau.streams.columnar.frames import cells
-from moldau.streams.dsl.regrouping import StoredAggregationNode
-from moldau.streams.dsl.topology import AggregationNode, Step
+from moldau.streams.dsl.topology import Step
+from moldau.streams.dsl.windowing import aggregation_of
 from moldau.streams.operators.versions.spans import OWNER, UNTIL
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.row_timelines import FOREVER
@@ -31,7 +31,8 @@ class RowResults:
 
     def __init__(self, store: KeyedStore, step: Step) -> None:
         self._store = store
-        self._is_unique = step.is_table or isinstance(step.what, AggregationNode | StoredAggregationNode)
+        aggregation = aggregation_of(step)
+        self._is_unique = step.is_table or (aggregation is not None and not aggregation.group.has_dynamic_windows)
         self._is_timed = step.has_event_time and not step.is_table
 
     def ids(self, batch: ColumnBatch) -> list[bytes]:

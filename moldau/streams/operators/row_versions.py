@@ -26,12 +26,12 @@ from moldau.streams.columnar.frames import take_columns
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.row_versions import RowVersionsNode
-from moldau.streams.dsl.table_lookups import TableLookupNode
 from moldau.streams.dsl.topology import REDUCED, InputNode
 from moldau.streams.execution.changes import RowChanges
 from moldau.streams.execution.error_handling import RECORD_ERRORS, reported_row
-from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.ordered_buffer import OrderedBuffer
+from moldau.streams.execution.input_rows import InputRows, Sender
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, PartitionOperator
+from moldau.streams.operators.ordered_buffer import OrderedBuffer, OrderedInput
 from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
 SINCE = "\0since"  # the time at which a record takes effect
@@ -40,7 +40,7 @@ _REDUCED = b"r"
 RowVersion = tuple[bytes, int, Any, Any]  # key, time, old row, new row
 
 
-class RowVersions:
+class RowVersions(PartitionOperator):
     """Computes every version of an aggregated table's rows, so that a stream can look them up by time."""
 
     def __init__(self, node: RowVersionsNode, context: OperatorContext) -> None:
@@ -49,11 +49,12 @@ class RowVersions:
         self._context = context
         self._store = context.store
         self._buffer = OrderedBuffer(context)
+        self._new: list[InputRows] = []
         self._serde = ValueSerde(node.stored.row)
         self._results = RowChanges(context)
         # Old rows need not be retracted if all following steps are lookups.
         self._retracts = not all(
-            isinstance(step.what, InputNode) and isinstance(step.what.operator.what, TableLookupNode)
+            isinstance(step.what, InputNode) and step.what.receiver.lookup is not None
             for step in context.plan.step.next
         )
         self._aggregator = None if what.reduces else VersionAggregator(node.stored, context, retracts=self._retracts)
@@ -63,7 +64,7 @@ class RowVersions:
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
         if (frame := frame.drop_nulls(GROUP_KEY)).height:
-            self._buffer.add(sender, frame)
+            self._new.append(InputRows(sender.input, frame, self._context.partition, sender.partition))
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
         """Expire old groups, and aggregate the records that are ready.
@@ -75,7 +76,9 @@ class RowVersions:
                 self._expires_ms = now_ms + self._what.group.ttl_ms
                 if self._reached.closing != UNKNOWN:
                     self._expire(now_ms, self._expires_ms)
-            self._context.in_pieces(partial(self._release, progress))
+            ordered = OrderedInput({self._context.partition: self._buffer}, self._new, progress)
+            self._new = []
+            self._context.in_pieces(partial(self._release, ordered))
             self._reached = self._buffer.save(progress)
             if self._groups is not None and self._node.becomes_final:
                 self._groups.finalize(self._reached.shown, self._expires_ms)
@@ -92,12 +95,12 @@ class RowVersions:
             self._results.add(key, self._reached.closing, row, None)
         self._results.flush()
 
-    def _release(self, progress: InputProgress, most: int) -> int:
+    def _release(self, ordered: OrderedInput, most: int) -> int:
         """Aggregate the next batch of rows in timestamp order, and return their number.
 
         `most` limits the batch size.
         """
-        rows = self._buffer.peek(progress, most)
+        rows = ordered.peek(most)
         if rows is None:
             return 0
         frame = rows.frame.with_columns(pl.Series(SINCE, rows.times))
@@ -107,7 +110,7 @@ class RowVersions:
             for version in self._aggregator.apply(frame, self._expires_ms):
                 self._results.add(*version)
         self._results.flush()
-        self._buffer.consume(frame.height)
+        ordered.consume(frame.height)
         return frame.height
 
     def _reduce(self, frame: pl.DataFrame) -> None:

@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 
 from moldau.client.consumer.bulk_reader import FetchedPartition
+from moldau.streams.columnar.batch_table import total_size
 from moldau.streams.columnar.owners import Owners, runs
 from moldau.streams.columnar.records import (
     RecordColumns,
@@ -29,6 +30,7 @@ from moldau.streams.runtime.worker_context import WorkerContext
 
 _PIECE_RECORDS = 1 << 16
 _MERGED_RECORDS = 1 << 13  # the most records in a piece from several partitions
+_MERGED_BYTES = 1 << 20  # the most bytes in such a piece of a repartition topic, whose records may hold many rows
 TIGHT_RECORDS = 1 << 14  # the record limit per piece and per transaction when memory is low
 _PIECE_BYTES = 24 << 20  # after decompression
 # Programs with tables copy their records several times, and larger pieces need new memory for every copy, which is
@@ -65,6 +67,8 @@ class RecordFeeder:
         self._has_functions = any(calls_functions(root) for roots in worker.plan.sources.values() for root in roots)
         # The first few records are decoded in Python, because loading Numba would delay them by most of a second.
         self._records_before_kernels = KERNEL_RECORDS
+        # The tasks of these topics take the records of several partitions at once.
+        self._merged_topics = worker.plan.sources.keys() | worker.plan.joining_topics
         self.slow_until: dict[Partition, int] = {}  # feed records one at a time up to these offsets
 
     def add(self, fetched: Iterable[FetchedPartition]) -> None:
@@ -113,8 +117,8 @@ class RecordFeeder:
             self.parts[0] = part._replace(position=int(self._rest.offsets[0]))
         else:
             self._rest = None
-            for _ in merged:
-                self.parts.popleft()
+            fed = set(map(id, merged))
+            self.parts = deque(other for other in self.parts if id(other) not in fed)
         if len(piece):
             self._process(part.topic, place[1] if owners is None else owners, piece, size)
         return part.topic
@@ -127,14 +131,19 @@ class RecordFeeder:
         return 1 if part.position <= self.slow_until.get(part[:2], -1) else self._piece.get(part.topic, _FIRST_PIECE)
 
     def _mergeable(self) -> list[FetchedPartition]:
-        """Return the oldest fetched part, with the following parts of its topic if all of them fit into one piece."""
+        """Return the oldest fetched part, with the later parts of its topic that fit into the same piece."""
         first = self.parts[0]
         merged = []
-        count = 0
+        count = size = 0
+        is_internal = self.engine.is_repartitioned(first.topic)
         most = min(_MERGED_RECORDS, self._piece_records(first[:2]), self._most_records(first))
-        for part in self.parts if first.topic in self.engine.plan.sources else ():
+        for part in self.parts if first.topic in self._merged_topics else ():
+            if part.topic != first.topic:
+                continue
             count += record_count(part)
-            if part.topic != first.topic or count > min(most, self._most_records(part)):
+            if count > min(most, self._most_records(part)):
+                break
+            if is_internal and (size := size + total_size(part.batches)) > _MERGED_BYTES:
                 break
             merged.append(part)
         return merged or [first]

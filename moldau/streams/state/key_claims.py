@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from moldau.streams.state.keyed_store import KeyedStore, key_prefix, prefix_end
+from moldau.streams.state.keyed_store import KeyedStore, key_prefix, prefix_end, prefixed_key
 
 VISIBLE = b"r"
 _HIDDEN = b"h"
@@ -60,3 +60,8 @@ def update_claims(
     elif entry is not None:
         store.delete(VISIBLE + key)
     return ClaimChange(old, rows[0][1] if rows else None, len(rows) > 1)
+
+
+def claimed_key(entry: bytes) -> bytes:
+    """Return the record key to which a store entry belongs."""
+    return entry[1:] if entry.startswith(VISIBLE) else prefixed_key(entry[1:])

@@ -284,6 +284,11 @@ def key_prefix(key: bytes) -> bytes:
     return key.replace(b"\0", b"\0\xff") + b"\0\0"
 
 
+def prefixed_key(data: bytes) -> bytes:
+    """Return the key that `key_prefix` has written at the start of `data`."""
+    return data.partition(b"\0\0")[0].replace(b"\0\xff", b"\0")
+
+
 def prefix_end(prefix: bytes) -> bytes | None:
     """Return the exclusive upper bound of a key prefix's range, or None if the range has no end."""
     kept = prefix.rstrip(b"\xff")

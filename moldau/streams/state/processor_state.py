@@ -106,6 +106,7 @@ class ProcessorStates:
         self.loaded: dict[bytes, KeyState[Any]] = {}
         self._stored: dict[bytes, tuple[bytes | None, int, int, int]] = {}
         self._accepted: dict[bytes, bytes] = {}
+        self._firsts: dict[bytes, int] = {}  # the earliest time in each index, where it is known
         # Decode one state now, to detect type changes early.
         for _, data in islice(store.range(_STATE, _AFTER_STATES), 1):
             self.decoded(data)
@@ -134,13 +135,18 @@ class ProcessorStates:
 
     def first(self, index: bytes) -> int:
         """Return the earliest time in a timer or expiry index, or NEVER."""
-        return next((key_time(key[1:]) for key, _ in self._store.range(index, index + time_key(NEVER))), NEVER)
+        if (time := self._firsts.get(index)) is None:
+            entries = self._store.range(index, index + time_key(NEVER))
+            time = self._firsts[index] = next((key_time(key[1:]) for key, _ in entries), NEVER)
+        return time
 
     def due(self, index: bytes, time: int, most: int) -> list[tuple[int, bytes]]:
         """Return the (time, key) entries of a time index that are due.
 
         The argument `most` limits their number. The states of these keys are loaded too.
         """
+        if time < self.first(index):
+            return []
         entries = islice(self._store.range(index, index + time_key(time + 1)), most)
         due = [(key_time(entry[1:]), entry[9:]) for entry, _ in entries]
         self.load(key for _, key in due)
@@ -266,8 +272,12 @@ class ProcessorStates:
             for index, old, new in zip(_INDEXES, stored[1:], times, strict=True):
                 if NEVER != old != new:
                     self._store.delete(index + time_key(old) + key)
+                    if self._firsts.get(index) == old:
+                        del self._firsts[index]
                 if NEVER != new != old:
                     self._store.put(index + time_key(new) + key, b"")
+                    if new < self._firsts.get(index, new):
+                        self._firsts[index] = new
 
 
 def _split(data: bytes) -> Sequence[Any]:

@@ -34,6 +34,7 @@ UNLIMITED = 1 << 62
 _BITS = 3
 _PARTS = 8
 _DEPTH_MAX = 10
+_HASH_BYTES = 4
 
 
 class Changes(NamedTuple):
@@ -210,6 +211,11 @@ class RowIndex:
         if len(changed := (lengths >= 0).nonzero()[0]):
             self._store.put_column(taken(names, firsts[changed]), pages.taken(changed), self._prefixes[depth])
         return before, (lengths == 0)[numbers]
+
+
+def page_owner(name: bytes) -> bytes:
+    """Return the key whose rows are in the page with this store key. The index's name must be one byte."""
+    return name[2:-_HASH_BYTES] if name[1] else name[2:]
 
 
 def _hashes(rows: pl.Series) -> Numbers:

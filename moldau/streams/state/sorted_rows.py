@@ -13,17 +13,18 @@ of chunks. Only the `ChunkInfo`s and a bounded cache of decoded chunks are kept 
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections import OrderedDict
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple, cast
 
 import msgspec
 import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from moldau.streams.columnar.batch import TIME
-from moldau.streams.columnar.frames import take_rows
+from moldau.streams.columnar.batch import TIME, concat_rows
+from moldau.streams.columnar.frames import drop_columns, take_rows
 from moldau.streams.columnar.grouping import sort_order
 from moldau.streams.state.formats.shuffle_format import frame_from_bytes, frame_to_bytes, row_bytes
 from moldau.streams.state.keyed_store import KeyedStore, key_time, prefix_end, time_key
@@ -37,6 +38,8 @@ CHUNK_BYTES = 1 << 18
 FANOUT = 8  # chunks that are merged at once
 UNMERGED_CHUNKS = 128  # Overlapping chunks are merged only above this count. Below it, reading them all is cheaper.
 _CACHE_BYTES = 16 << 20
+_INDEX_BYTES = 16  # a row's code and time
+_FEW_LOOKUPS = 24  # Up to this many lookups are faster one by one.
 
 
 class ChunkInfo(msgspec.Struct, array_like=True):
@@ -56,37 +59,70 @@ class ChunkInfo(msgspec.Struct, array_like=True):
     taken: int = 0
     closed_ms: int = 0  # when `SortedRows.closed_since` first marked the chunk as closed; 0 if it is open
 
+    @property
+    def is_small(self) -> bool:
+        """Whether the chunk is merged with others of a similar size."""
+        return self.size * 4 < CHUNK_BYTES
+
 
 _decode_info = msgspec.msgpack.Decoder(ChunkInfo).decode
+
+
+class Chunk(NamedTuple):
+    """Rows as their codes, their times, and a frame with their other columns."""
+
+    codes: Numbers
+    times: Numbers
+    rest: pl.DataFrame
+
+    @staticmethod
+    def of(frame: pl.DataFrame) -> Chunk:
+        return Chunk(frame[CODE].to_numpy(), frame[TIME].to_numpy(), drop_columns(frame, CODE, TIME))
+
+    @staticmethod
+    def joined(chunks: Sequence[Chunk]) -> Chunk:
+        """Concatenate at least one chunk."""
+        codes, times, frames = zip(*chunks, strict=True)
+        return Chunk(np.concatenate(codes), np.concatenate(times), concat_rows(list(frames)))
+
+    @property
+    def size(self) -> int:
+        return int(self.rest.estimated_size()) + _INDEX_BYTES * len(self.codes)
+
+    def part(self, start: int, stop: int) -> Chunk:
+        return Chunk(self.codes[start:stop], self.times[start:stop], self.rest.slice(start, stop - start))
+
+    def taken(self, indexes: Numbers) -> Chunk:
+        return Chunk(self.codes[indexes], self.times[indexes], take_rows(self.rest, indexes))
 
 
 class ChunkCache:
     """The most recently used decoded chunks, by their key in the store."""
 
     def __init__(self) -> None:
-        self._frames: OrderedDict[bytes, tuple[pl.DataFrame, int]] = OrderedDict()
+        self._chunks: OrderedDict[bytes, tuple[Chunk, int]] = OrderedDict()
         self._bytes = 0
 
-    def get(self, key: bytes) -> pl.DataFrame | None:
-        if key not in self._frames:
+    def get(self, key: bytes) -> Chunk | None:
+        if key not in self._chunks:
             return None
-        self._frames.move_to_end(key)
-        return self._frames[key][0]
+        self._chunks.move_to_end(key)
+        return self._chunks[key][0]
 
-    def put(self, key: bytes, frame: pl.DataFrame, size: int) -> None:
-        self._frames[key] = frame, size
+    def put(self, key: bytes, chunk: Chunk, size: int) -> None:
+        self._chunks[key] = chunk, size
         self._bytes += size
         while self._bytes > _CACHE_BYTES:
-            self.discard(next(iter(self._frames)))
+            self.discard(next(iter(self._chunks)))
 
     def discard(self, key: bytes) -> None:
-        self._bytes -= self._frames.pop(key, (None, 0))[1]
+        self._bytes -= self._chunks.pop(key, (None, 0))[1]
 
 
 class SortedRows:
-    """Stores rows in chunks, for lookups by code (an integer key) and time.
+    """Stores the rows of one partition in chunks, for lookups by code (an integer key) and time.
 
-    Frames need the columns CODE, TIME and SEQUENCE.
+    Rows need the column SEQUENCE. New chunks stay in memory until `save`, so some are never written.
     """
 
     def __init__(self, store: KeyedStore, prefix: bytes, cache: ChunkCache) -> None:
@@ -97,28 +133,25 @@ class SortedRows:
         stored = store.range(self._infos, prefix_end(self._infos))
         self.chunks = {key_time(key[len(self._infos) :]): _decode_info(value) for key, value in stored}
         self._next = max(self.chunks, default=-1) + 1
-        self._unwritten: dict[int, pl.DataFrame] = {}
-        self._is_buffered = False
+        self._unwritten: dict[int, Chunk] = {}
+        self._code_sets: dict[int, frozenset[int]] = {}  # the codes of the small chunks that were searched
 
-    @contextmanager
-    def buffered(self) -> Iterator[None]:
-        """Keep new chunks in memory until the `with` block ends, and write them then.
-
-        This saves work: a lookup need not decode these chunks, and a chunk that is dropped early is never written.
-        """
-        self._is_buffered = True
-        yield
-        self._is_buffered = False
+    def save(self) -> None:
+        """Write the new chunks to the store."""
         while self._unwritten:
-            self._put(*self._unwritten.popitem())
+            number, (codes, times, rest) = self._unwritten.popitem()
+            index = (column.astype("<i8", copy=False).tobytes() for column in (codes, times))
+            self._store.put(self._rows + time_key(number), b"".join([*index, frame_to_bytes(rest)]))
+            self._save(number)
 
-    def add(self, frame: pl.DataFrame) -> None:
-        """Add rows that are sorted by code and time, and merge small or overlapping chunks."""
-        if not frame.height:
-            return
+    def add(self, rows: Chunk) -> None:
+        """Add at least one row, sorted by code and time, and merge small or overlapping chunks."""
         before = self._next
-        self._append(frame, 0)
+        self._append(rows, 0)
         merges = self._next - before  # Allow one merge per new chunk, to bound the work of a commit.
+        # A small chunk will soon be merged. The result is not cached, because it would keep the input's buffers alive.
+        if (info := self.chunks[before]).is_small:
+            self._cache.put(self._rows + time_key(before), self._unwritten[before], info.size)
         while small := self._small_chunks():
             self._merge(small, 0)
         for _ in range(merges):
@@ -126,48 +159,67 @@ class SortedRows:
                 break
             self._merge(overlapping, self.chunks[overlapping[0]].level + 1)
 
-    def find(self, codes: Numbers, earliest: Numbers, latest: Numbers) -> tuple[Numbers, pl.DataFrame] | None:
-        """Find the rows for several lookups at once.
+    def find(self, codes: Numbers, earliest: Numbers, latest: Numbers) -> Iterator[tuple[Sequence[int], Chunk]]:
+        """Find the rows for several lookups at once. Yield groups of rows, with each row's index into `codes`.
 
         Lookup i matches the rows with the integer key `codes[i]` and a time from `earliest[i]` to `latest[i]`.
 
         `codes` must be sorted.
-
-        Return each match's index into `codes` and the matching rows, or None if there are none.
         """
-        hits = list(self._hits(codes, earliest, latest))
-        if not hits:
-            return None
-        frames = [take_rows(self._frame(number), rows) for number, _, rows in hits]
-        return np.concatenate([asked for _, asked, _ in hits]), pl.concat(frames, how="diagonal")
+        if len(codes) <= _FEW_LOOKUPS:
+            return self._find_singly(codes.tolist(), earliest.tolist(), latest.tolist())
+        hits = self._hits(codes, earliest, latest)
+        return ((cast(Sequence[int], asked), self._chunk(number).taken(rows)) for number, asked, rows in hits)
 
-    def remove(self, frame: pl.DataFrame) -> pl.DataFrame | None:
-        """Remove the stored rows that match `frame` by code, time and sequence. Return them, or None if none match."""
-        frame = in_order(frame.select(CODE, TIME, SEQUENCE))
-        times = frame[TIME].to_numpy()
-        sequences = frame[SEQUENCE].to_numpy()
+    def _find_singly(
+        self, codes: list[int], earliest: list[int], latest: list[int]
+    ) -> Iterator[tuple[Sequence[int], Chunk]]:
+        """Do the same as `find` with a binary search for each lookup."""
+        first = min(earliest)
+        for number, info in self.chunks.items():
+            if info.last_time < first or (info.is_small and self._code_set(number).isdisjoint(codes)):
+                continue
+            wanted = range(bisect_left(codes, info.first_code), bisect_right(codes, info.last_code))
+            if not wanted or info.first_time > max(latest):
+                continue
+            known, times = (column.data for column in self._index(number))
+            for at in wanted:
+                start = bisect_left(known, codes[at])
+                if known[start] == codes[at]:
+                    stop = bisect_right(times, latest[at], start, bisect_right(known, codes[at], start))
+                    if (start := bisect_left(times, earliest[at], start, stop)) < stop:
+                        yield [at] * (stop - start), self._chunk(number).part(start, stop)
+
+    def _code_set(self, number: int) -> frozenset[int]:
+        if (codes := self._code_sets.get(number)) is None:
+            codes = self._code_sets[number] = frozenset(self._index(number)[0].tolist())
+        return codes
+
+    def remove(self, codes: Numbers, times: Numbers, sequences: Numbers) -> list[Chunk]:
+        """Remove and return the stored rows with these codes, times and sequences. The codes must be sorted."""
         removed = []
-        for number, _, _ in list(self._hits(frame[CODE].to_numpy(), times, times)):
+        for number, _, _ in list(self._hits(codes, times, times)):
             info = self.chunks[number]
-            rows = self._frame(number)[info.taken :]
-            is_removed = np.isin(rows[SEQUENCE].to_numpy(), sequences)
+            rows = self._chunk(number).part(info.taken, info.rows)
+            is_removed = np.isin(rows.rest[SEQUENCE].to_numpy(), sequences)
             if is_removed.any():
-                removed.append(rows.filter(is_removed))
+                removed.append(rows.taken(is_removed.nonzero()[0]))
                 self.drop(number)
-                self._write(rows.filter(~is_removed), info.level)
-        return pl.concat(removed, how="diagonal") if removed else None
+                self._write(rows.taken((~is_removed).nonzero()[0]), info.level)
+        return removed
 
-    def take_before(self, code: int) -> list[pl.DataFrame]:
+    def take_before(self, code: int) -> list[Chunk]:
         """Remove and return the rows whose code is below `code`."""
         taken = []
         for number, info in [chunk for chunk in self.chunks.items() if chunk[1].first_code < code]:
-            codes, _ = self._index(number)
-            stop = int(np.searchsorted(codes, code))
-            taken.append(self._frame(number)[info.taken : stop])
+            rows = self._chunk(number)
+            stop = int(rows.codes.searchsorted(code))
+            taken.append(rows.part(info.taken, stop))
             if stop == info.rows:
                 self.drop(number)
             else:
-                info.taken, info.first_code = stop, int(codes[stop])
+                info.taken = stop
+                info.first_code = rows.codes.item(stop)
                 self._save(number)
         return taken
 
@@ -187,9 +239,11 @@ class SortedRows:
         """Delete a chunk of rows from the cache and the store."""
         del self.chunks[number]
         self._unwritten.pop(number, None)
-        self._cache.discard(self._rows + time_key(number))
-        self._store.delete(self._infos + time_key(number))
-        self._store.delete(self._rows + time_key(number))
+        self._code_sets.pop(number, None)
+        suffix = time_key(number)
+        self._cache.discard(self._rows + suffix)
+        self._store.delete(self._infos + suffix)
+        self._store.delete(self._rows + suffix)
 
     def _hits(self, codes: Numbers, earliest: Numbers, latest: Numbers) -> Iterable[tuple[int, Numbers, Numbers]]:
         """Yield (chunk number, indexes into `codes`, row indexes) for each chunk with matching rows."""
@@ -213,10 +267,10 @@ class SortedRows:
 
     def _index(self, number: int) -> tuple[Numbers, Numbers]:
         """Return a chunk's codes and times, without decoding its other columns."""
-        if (frame := self._unwritten.get(number)) is not None:
-            return frame[CODE].to_numpy(), frame[TIME].to_numpy()
+        if (rows := self._unwritten.get(number)) is not None:
+            return rows[:2]
         count = self.chunks[number].rows
-        both = np.frombuffer(self._data(number), "<i8", 2 * count)
+        both = np.frombuffer(self._data(number), "<i8", 2 * count).astype(np.int64, copy=False)
         return both[:count], both[count:]
 
     def _data(self, number: int) -> bytes:
@@ -225,63 +279,44 @@ class SortedRows:
         assert data is not None
         return data
 
-    def _frame(self, number: int) -> pl.DataFrame:
+    def _chunk(self, number: int) -> Chunk:
         """Return the rows of a chunk, decoding and caching them if necessary."""
         if number in self._unwritten:
             return self._unwritten[number]
         key = self._rows + time_key(number)
-        if (frame := self._cache.get(key)) is None:
+        if (rows := self._cache.get(key)) is None:
             data = self._data(number)
             count = self.chunks[number].rows
-            both = np.frombuffer(data[: 16 * count], "<i8")
-            frame = frame_from_bytes(data[16 * count :])
-            frame = frame.hstack([pl.Series(CODE, both[:count]), pl.Series(TIME, both[count:])])
-            self._cache.put(key, frame, len(data))
-        return frame
+            both = np.frombuffer(data[: _INDEX_BYTES * count], "<i8")
+            rows = Chunk(both[:count], both[count:], frame_from_bytes(data[_INDEX_BYTES * count :]))
+            self._cache.put(key, rows, len(data))
+        return rows
 
-    def _append(self, frame: pl.DataFrame, level: int) -> None:
+    def _append(self, rows: Chunk, level: int) -> None:
         """Split sorted rows into chunks of about CHUNK_BYTES, and add them."""
-        count = -(-int(frame.estimated_size()) // CHUNK_BYTES)
-        rows = -(-frame.height // count)
-        for start in range(0, frame.height, rows):
-            self._write(frame[start : start + rows], level)
+        total = len(rows.codes)
+        count = -(-rows.size // CHUNK_BYTES)
+        step = -(-total // count)
+        for start in range(0, total, step):
+            self._write(rows if count == 1 else rows.part(start, min(start + step, total)), level)
 
-    def _write(self, frame: pl.DataFrame, level: int) -> None:
-        """Add sorted rows as one chunk, or as several if they are much larger than expected."""
-        if not frame.height:
+    def _write(self, rows: Chunk, level: int) -> None:
+        """Add sorted rows as one chunk, or as several if rows of uneven size make them much larger than expected."""
+        count = len(rows.codes)
+        if not count:
             return
-        if (
-            row_bytes(frame) * frame.height > max(2 * CHUNK_BYTES, 1 << 19) and frame.height > 1
-        ):  # Rows of uneven size have made this chunk too large.
-            self._write(frame[: frame.height // 2], level)
-            self._write(frame[frame.height // 2 :], level)
+        size = rows.size
+        is_few = count <= _FEW_LOOKUPS
+        is_large = count > 1 and (size > CHUNK_BYTES or not is_few)
+        if is_large and (row_bytes(rows.rest) + _INDEX_BYTES) * count > max(2 * CHUNK_BYTES, 1 << 19):
+            self._write(rows.part(0, count // 2), level)
+            self._write(rows.part(count // 2, count), level)
             return
-        number = self._next
-        self._next = self._next + 1
-        size = int(frame.estimated_size())
-        codes = frame[CODE].to_numpy()
-        times = frame[TIME].to_numpy()
-        self.chunks[number] = ChunkInfo(
-            rows=frame.height,
-            size=size,
-            first_code=int(codes[0]),
-            last_code=int(codes[-1]),
-            first_time=int(times.min()),
-            last_time=int(times.max()),
-            level=level,
-        )
-        if self._is_buffered:
-            self._unwritten[number] = frame
-        else:
-            self._put(number, frame)
-
-    def _put(self, number: int, frame: pl.DataFrame) -> None:
-        """Serialize the rows of chunk `number`, and write them and the chunk's metadata to the store."""
-        rest = frame.clone()
-        codes, times = (rest.drop_in_place(name).to_numpy().astype("<i8", copy=False) for name in (CODE, TIME))
-        data = b"".join([codes.tobytes(), times.tobytes(), frame_to_bytes(rest)])
-        self._store.put(self._rows + time_key(number), data)
-        self._save(number)
+        times = rows.times.tolist() if is_few else [int(rows.times.min()), int(rows.times.max())]
+        first_code, last_code = rows.codes.item(0), rows.codes.item(-1)
+        self.chunks[self._next] = ChunkInfo(count, size, first_code, last_code, min(times), max(times), level)
+        self._unwritten[self._next] = rows
+        self._next += 1
 
     def _save(self, number: int) -> None:
         """Write the metadata of a chunk to the store."""
@@ -289,16 +324,19 @@ class SortedRows:
 
     def _merge(self, numbers: list[int], level: int) -> None:
         """Replace the given chunks with new chunks that hold their rows in sorted order."""
-        frames = [self._frame(number)[self.chunks[number].taken :] for number in numbers]
+        parts = []
         for number in numbers:
+            info = self.chunks[number]
+            parts.append(self._chunk(number).part(info.taken, info.rows) if info.taken else self._chunk(number))
             self.drop(number)
-        self._append(in_order(pl.concat(frames, how="diagonal")), level)
+        rows = Chunk.joined(parts)
+        self._append(rows.taken(sort_order(rows.codes, rows.times)), level)
 
     def _small_chunks(self) -> list[int]:
         """Return FANOUT small chunks of similar size to merge, or an empty list."""
         tiers: dict[int, list[int]] = {}
-        for number, info in self.chunks.items():
-            if info.size * 4 < CHUNK_BYTES:
+        for number, info in self.chunks.items() if len(self.chunks) >= FANOUT else ():
+            if info.is_small:
                 tiers.setdefault((CHUNK_BYTES // 4 // info.size).bit_length() // 3, []).append(number)
         return next((tier[:FANOUT] for tier in tiers.values() if len(tier) >= FANOUT), [])
 

@@ -9,6 +9,7 @@ import pytest
 from moldau.streams import App, TestDriver, count, tumbling
 from moldau.streams.columnar.batch import CHANGE, KEY, TIME, ChangeKind
 from moldau.streams.dsl.topology import OperatorInput, OperatorNode, add_operator
+from moldau.streams.execution.operator import PartitionOperator
 from moldau.streams.operators.factory import OPERATORS
 
 
@@ -26,7 +27,7 @@ class SpyNode(OperatorNode):
         return "spy"
 
 
-class Spy:
+class Spy(PartitionOperator):
     def __init__(self, node, context):
         self.seen = node.seen
         self.context = context

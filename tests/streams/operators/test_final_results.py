@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from moldau.streams import App, TaskFailed, TestDriver, count, session, sliding, sum, tumbling
-from moldau.streams.execution.operator import Sender
+from moldau.streams.execution.input_rows import Sender
 from moldau.streams.operators import final_results
 
 NOW = 1_700_000_000_000

@@ -67,7 +67,7 @@ def test_a_window_is_spread_over_the_partitions_and_expires_as_a_whole():
         driver.send("bookings", Seat(number, "ann"), at=1)
     assert [row["number"] for row in view.rows(1)] == [None, 1, 2, 3]
     driver.send("bookings", Seat(1, "bob"), at=5)
-    assert sorted(task.operator.windows() for task in app._engine().operators.values()) == [[1], [5]]
+    assert sorted(task.state.windows() for task in app._engine().operators.values()) == [[1], [5]]
     assert (view.windows(), view.rows(1), view.rows(since=0)) == ([5], [], [{"number": 1, "guest": "bob"}])
 
 

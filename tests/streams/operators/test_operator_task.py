@@ -15,7 +15,7 @@ from moldau.streams.columnar.batch import KEY, TIME
 from moldau.streams.columnar.keys import group_keys, partitions_of
 from moldau.streams.columnar.serde import key_of
 from moldau.streams.dsl.topology import OperatorInput, OperatorNode, add_operator
-from moldau.streams.execution.operator import GROUP_KEY, VALUE
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, PartitionOperator
 from moldau.streams.operators.factory import OPERATORS
 from moldau.streams.state.keyed_store import key_time, time_key
 from tests.support.scale import prove_after_first
@@ -37,7 +37,7 @@ class HoldNode(OperatorNode):
         return f"held records {self.version}"
 
 
-class Hold:
+class Hold(PartitionOperator):
     def __init__(self, node, context):
         self.context = context
 

@@ -199,7 +199,7 @@ def test_state_for_corrections_is_bounded(window, limit):
     driver.send("bids", Bid("a", 6))
     assert [each[2:] for each in results(driver)] == [(1,)]
     assert driver.dropped == {"expired": 1}
-    assert list(driver._engine.operators["t", 0].operator.keys()) == []
+    assert list(driver._engine.operators["t", 0].state.reader().keys()) == []
 
 
 @pytest.mark.slow
@@ -263,7 +263,7 @@ def test_dynamic_windows_support_other_aggregates_and_field_types(window):
     for at, price in ((1, "1.50"), (2, "2")):
         driver.send("sales", Sale(7, day, Decimal(price)), at=at)
         driver.restart()
-    operator = driver._engine.operators["t", 0].operator
+    operator = driver._engine.operators["t", 0].state.reader()
     (key,) = operator.keys()
     assert operator.windows(key).row(-1, named=True)["total"] == Decimal("3.5")
     assert operator.windows(key, since=100).is_empty()

@@ -27,6 +27,7 @@ After columns are added or removed, the `ColumnLayout` defines the order of `par
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
 from itertools import groupby, repeat
 from typing import Any
 
@@ -205,11 +206,10 @@ class SourceTimes:
 
     def take(self, value: bytes) -> None:
         """Update a source partition's progress from a record that `encode_time` wrote."""
-        kind, partition, partitions, *fields = msgspec.msgpack.decode(value)
-        self.expected = max(self.expected, partitions)  # a source may not have seen added partitions yet
-        if kind != _TIME:
-            fields = [UNKNOWN, UNKNOWN, True] if fields[0] is None else [fields[0], fields[0]]
-        self._sources[partition] = TimeProgress(*fields)
+        partition, partitions, progress = _decode_time(value)
+        self._sources[partition] = progress
+        if partitions > self.expected:  # a source may not have seen added partitions yet
+            self.expected = partitions
 
     def update(self, sources: Mapping[int, TimeProgress], partitions: int) -> None:
         """Update the progress of some source partitions. `partitions` is the number of all source partitions."""
@@ -282,6 +282,15 @@ def encode_time(partition: int, partitions: int, progress: TimeProgress) -> byte
     """Encode a source partition's progress. `ended` is never passed on, and an unknown `read_ms` is left out."""
     fields = progress[:3] if progress.read_ms == UNKNOWN else progress._replace(ended=False)
     return _encode((_TIME, partition, partitions, *fields))
+
+
+@lru_cache(1024)  # Every partition gets the same records.
+def _decode_time(value: bytes) -> tuple[int, int, TimeProgress]:
+    """Return the source partition, the number of source partitions and the progress in a record of `encode_time`."""
+    kind, partition, partitions, *fields = msgspec.msgpack.decode(value)
+    if kind != _TIME:
+        fields = [UNKNOWN, UNKNOWN, True] if fields[0] is None else [fields[0], fields[0]]
+    return partition, partitions, TimeProgress(*fields)
 
 
 def encode_join_record(record: JoinRecord) -> bytes:

@@ -6,11 +6,12 @@ A batch is sorted and aggregated in columns. Python code runs per key and window
 from __future__ import annotations
 
 import logging
-from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Sequence
+from abc import abstractmethod
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property, partial
+from itertools import repeat
 from operator import itemgetter
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar, cast
 
 import numpy as np
 import polars as pl
@@ -23,15 +24,10 @@ from moldau.streams.aggregation.partial.window_assignment import Mask, late_reco
 from moldau.streams.aggregation.session_sliding.fragments import LAST, KeyOrder, key_order
 from moldau.streams.aggregation.session_sliding.numbered_parts import NumberedParts, StoredRows
 from moldau.streams.aggregation.session_sliding.timelines import (
-    CLOSE_TIMERS,
-    DELETE_TIMERS,
-    EARLY_TIMERS,
     NEVER,
-    KeyTimers,
-    Retention,
     Timeline,
-    Timelines,
 )
+from moldau.streams.aggregation.session_sliding.window_partition import WindowPartition
 from moldau.streams.aggregation.summaries import stored_values
 from moldau.streams.columnar.batch import (
     CHANGE,
@@ -43,11 +39,12 @@ from moldau.streams.columnar.batch import (
     TIME,
     ChangeKind,
     ColumnBatch,
-    concat_rows,
     evaluated,
     row_numbers,
 )
+from moldau.streams.columnar.frames import set_columns, take_rows
 from moldau.streams.columnar.keys import NULL_GROUP, plain_key
+from moldau.streams.columnar.owners import TASK, Span, runs, task_column, values_by_owner, with_tasks
 from moldau.streams.columnar.polars_expressions import DTYPES, to_polars
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.final_results import feeds_final_results
@@ -59,9 +56,13 @@ from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.dsl.windows import DynamicWindow
 from moldau.streams.errors import StateMismatch
 from moldau.streams.execution.error_handling import BROKEN, EXPIRED, LATE, reported_row
-from moldau.streams.execution.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.input_rows import InputRows, merged_rows
+from moldau.streams.execution.operator import GROUP_KEY, InputProgress, Operator, OperatorContext, StepContext
+from moldau.streams.execution.step_kind import Traces, Traits
 from moldau.streams.execution.stream_time import IDLE_STEP_MS, ClockMode, Timestamps
-from moldau.streams.state.row_queue import RowQueue
+from moldau.streams.execution.table_queries import KeyWindows
+from moldau.streams.state.keyed_store import KeyedStore
+from moldau.streams.state.row_queue import peek_queues
 from moldau.streams.state.time_progress import FUTURE, UNKNOWN, TimeProgress
 
 logger = logging.getLogger("moldau.streams")
@@ -75,14 +76,16 @@ _ROUNDS_AT_ONCE = 32
 # A group value of these types can be decoded from the key, so it need not be stored separately.
 _KEY_TYPES = (FieldType.STR, FieldType.INT, FieldType.BYTES)
 
-# The items are the key, encoded group values, start, end, partial aggregates, change kind and headers.
-WindowResult = tuple[bytes, bytes, int, int, bytes, ChangeKind, bytes | None]
+# The items are the key, encoded group values, start, end, partial aggregates, change kind, headers and partition.
+WindowResult = tuple[bytes, bytes, int, int, bytes, ChangeKind, bytes | None, int]
+State = TypeVar("State", bound=WindowPartition)
 
 
 class SortedRecords(NamedTuple):
     """A batch with the order that sorts its records by key and time.
 
     `ordered` gives each distinct key a number, which is its index in `keys` and `groups`. `times` is already sorted.
+    `spans` has each partition's range of key numbers.
     """
 
     batch: ColumnBatch
@@ -90,6 +93,7 @@ class SortedRecords(NamedTuple):
     groups: list[bytes]
     ordered: KeyOrder
     times: Timestamps
+    spans: list[Span]
 
     @property
     def is_new_key(self) -> Mask:
@@ -100,7 +104,7 @@ class SortedRecords(NamedTuple):
         return self.batch.frame[name].to_numpy()[self.ordered.order]
 
 
-class DynamicWindows(ABC):
+class DynamicWindows(Operator[State]):
     """The base operator for sessions and sliding windows.
 
     Subclasses set `_END_OFFSET`, which is added to a window's end to get its last millisecond.
@@ -112,36 +116,37 @@ class DynamicWindows(ABC):
     _prepares_singly = False  # whether `_prepare` itself gives an early result for each record
     _entry_life_ms = 0  # Windows need an entry for this long after the entry's timestamp.
 
-    def __init__(self, node: DynamicWindowNode, context: OperatorContext) -> None:
-        """Set up the state and timers of an aggregation over sessions or sliding windows."""
+    def __init__(self, node: DynamicWindowNode, context: StepContext) -> None:
+        """Set up an aggregation over sessions or sliding windows."""
+        super().__init__(node, context)
+        self._node = node
         self._what = what = node.aggregation
         self._group = group = what.group
         assert isinstance(group.window, DynamicWindow)
         self._window = group.window
-        self._context = context
         self._parts = NumberedParts(what, context.plan.layout)
-        self._timelines = Timelines(context.store)
-        self._close_timers = KeyTimers(context.store, CLOSE_TIMERS)
-        self._delete_timers = KeyTimers(context.store, DELETE_TIMERS)
-        self._early_timers = KeyTimers(context.store, EARLY_TIMERS)
-        self._retention = Retention.load(context.store)
         self._by = [to_polars(expr, what.of.schema).alias(name) for name, expr in group.by.items()]
         self._schema = {name: DTYPES[kind] for name, kind in group.kinds.items()}
         kinds = list(group.kinds.values())
         self._groups = None if len(kinds) == 1 and kinds[0] in _KEY_TYPES else StoredRows(self._schema, kinds)
         self._serde = ValueSerde(what.of)
-        self._new: list[pl.DataFrame] = []
+        self._states: Mapping[int, State] = {}  # the partitions of the current call of `advance`
         self._most_new = (
             _BUFFERED_VALUES if any(aggregate.grows for aggregate in what.aggregates.values()) else _BUFFERED_ROWS
         )
-        self._waiting = RowQueue(context.store, b"")
-        self._has_changed = False  # whether windows were closed or deleted since `_retention` was saved
         self._results: list[WindowResult] = []
         self._warnings = LogLimiter(logger, interval_ms=60_000)
-        self._added_ms = UNKNOWN  # the processing time of the last record
+
+    @staticmethod
+    def traits(node: DynamicWindowNode) -> Traits:
+        return Traits(follows_clock=node.aggregation.group.follows_clock, sender_inputs=(), traces=Traces.BY_WINDOW)
 
     @abstractmethod
-    def _is_expired(self, times: Timestamps) -> Mask:
+    def _new_state(self, context: OperatorContext, store: KeyedStore) -> State:
+        """Return the state of a partition that is in `store`."""
+
+    @abstractmethod
+    def _is_expired(self, times: Timestamps, horizons: Timestamps | int) -> Mask:
         """Return a mask of the timestamps whose window state has already been deleted."""
 
     @abstractmethod
@@ -152,93 +157,80 @@ class DynamicWindows(ABC):
         """
 
     @abstractmethod
-    def _close(self, keys: list[bytes], until: int) -> Iterator[tuple[int, int]]:
+    def _close(self, state: State, keys: list[bytes], until: int) -> Iterator[tuple[int, int]]:
         """Close the windows of `keys` that end at or before `until`, and set new timers.
 
         Yield the end time and the size in bytes of the closed windows.
         """
 
     @abstractmethod
-    def _emit_early(self, keys: list[bytes]) -> None:
+    def _emit_early(self, state: State, keys: list[bytes]) -> None:
         """Emit early results for the keys' open windows that have changed."""
 
     @abstractmethod
-    def _stored(self, key: bytes, since: int, until: int) -> list[WindowResult]:
+    def _stored(self, state: State, key: bytes, since: int, until: int) -> list[WindowResult]:
         """Return a key's windows whose end time is between `since` and `until`, inclusive."""
 
-    # Read-only methods for queries.
+    def open(self, context: OperatorContext) -> State:
+        state = self._new_state(context, context.store)
+        state.new_reader = partial(self._reader, context)
+        return state
 
-    def keys(self, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
-        """Yield the group keys that have state, in byte order."""
-        return self._timelines.keys(start, stop)
+    def _reader(self, context: OperatorContext) -> KeyWindows:
+        """Return a reader of a partition's committed state. It runs in another thread, so it has its own operator."""
+        operator = type(self)(self._node, self._context)
+        state = operator._new_state(context, cast(KeyedStore, context.store.view))  # A reader never writes.
+        return _CommittedWindows(state, partial(operator._windows_of, state), self._END_OFFSET)
 
-    def windows(self, key: bytes, since: int = UNKNOWN, until: int = FUTURE) -> pl.DataFrame:
-        """Return the results of a key's open and retained windows that end between `since` and `until`."""
-        return self._finished(self._stored(key, max(since, self._retention.horizon + 1), until))
+    def _windows_of(self, state: State, key: bytes, since: int) -> pl.DataFrame:
+        return self._finished(self._stored(state, key, max(since, state.retention.horizon + 1), FUTURE))
 
-    def last_time(self, end: int) -> int:
-        """Return the last millisecond of the window that ends at `end`."""
-        return end + self._END_OFFSET
-
-    # The operator interface.
-
-    def add(self, sender: Sender, frame: pl.DataFrame) -> None:  # noqa: ARG002 - there is one input
-        """Buffer input records, and aggregate them when the buffer is full."""
-        if self._window.by_clock:
-            self._added_ms = self._clock_time(self._context.clock.now_ms)
-            now = pl.lit(self._added_ms, pl.Int64)
-            frame = frame.with_columns(now.alias(TIME), now.alias(STREAM_TIME))
-        if self._group.emits_each or self._waiting:
-            self._waiting.append(frame)
-            return
-        self._new.append(frame)
-        # Call user functions at once, so that the worker can measure their cost.
-        if self._what.calls_functions or sum(buffered.height for buffered in self._new) >= self._most_new:
-            self._take_new()
-
-    def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
-        """Aggregate the buffered records, emit the windows that are due, and delete expired state.
+    def advance(
+        self, states: Mapping[int, State], inputs: Sequence[InputRows], progress: InputProgress, now_ms: int
+    ) -> list[TimeProgress]:
+        """Aggregate the new records, emit the windows that are due, and delete expired state.
 
         Return the time progress of the results.
         """
-        self._take_new()
-        if self._waiting:
-            self._context.in_pieces(self._take_singly)
-            self._waiting.save()
-        time = progress.combined
+        self._states = states
+        self._add([self._with_clock_times(rows) for rows in inputs] if self._window.by_clock else inputs)
+        results = [self._advance(state, progress.combined, now_ms) for state in states.values()]
+        self._flush_results()
+        self._states = {}
+        return results
+
+    def _advance(self, state: State, time: TimeProgress, now_ms: int) -> TimeProgress:
+        """Close a partition's due windows, and delete its expired state. Return the time progress of its results."""
         group = self._group
-        retention = self._retention
+        retention = state.retention
         if self._window.by_clock:
-            clock_ms = self._added_ms if self._context.clock.once else self._clock_time(now_ms)
+            clock_ms = state.added_ms if self._context.clock.once else self._clock_time(state, now_ms)
             time = TimeProgress(clock_ms, clock_ms, ended=time.ended)
-        time = self._waiting.limited(time)
+        time = state.waiting.limited(time)
         passed, until = (time_ms - group.grace_ms - self._END_OFFSET - 1 for time_ms in time[:2])
         delay_ms = 0 if self._window.by_clock else self._final_delay_ms
         if self._waits_until_final:
             until -= delay_ms
         until = max(until, retention.horizon)
-        if self._close_timers.first() <= until:
-            self._context.in_pieces(partial(self._close_due, until, passed, now_ms))
+        if state.close_timers.first() <= until:
+            is_done = state.context.in_pieces(partial(self._close_due, state, until, passed, now_ms))
             # If windows are still due, this commit ran out of time or memory before it could close them.
-            if (unclosed := self._close_timers.first()) <= until:
+            if not is_done and (unclosed := state.close_timers.first()) <= until:
                 passed = min(passed, unclosed - 1)
                 until = unclosed - 1
                 time = time.held_back(FUTURE)
-        self._emit_due(now_ms)
+        self._emit_due(state, now_ms)
         steps = len(retention.revisable)
         retention.advance(passed - max(delay_ms, group.keep_ms), now_ms, group.revise_ms, group.revise_bytes)
-        self._delete_due()
-        if self._has_changed or steps != len(retention.revisable):
-            self._has_changed = False
-            retention.save(self._context.store)
-        self._flush()
-        for timers in (self._close_timers, self._delete_timers, self._early_timers):
-            timers.flush()
+        self._delete_due(state)
+        state.has_changed |= steps != len(retention.revisable)
+        state.is_settled = retention.horizon <= until and not self._window.by_clock
+        state.save()
         shown = UNKNOWN if time.shown == UNKNOWN else passed - delay_ms - self._backdated_ms
         if self._window.by_clock and shown != UNKNOWN and self._context.clock.follows is ClockMode.NONE:
             shown -= shown % IDLE_STEP_MS  # Round down, because every advance of this time costs a transaction.
         closing = UNKNOWN if time.closing == UNKNOWN else max(shown, until - self._backdated_ms)
-        return time._replace(shown=shown, closing=closing)
+        return TimeProgress(shown, closing, *time[2:])
 
     def closing_time(self, time: int) -> int:
         """Return how far the input's time must advance to emit all results before `time`."""
@@ -249,11 +241,11 @@ class DynamicWindows(ABC):
         """Whether a result is held back until only late records could still change it."""
         return not self._context.has_idleness or feeds_final_results(self._context.plan.step)
 
-    def _clock_time(self, now_ms: int) -> int:
+    def _clock_time(self, state: State, now_ms: int) -> int:
         """Return the clock time, but never a time inside a closed window, even if the clock was set back."""
-        return max(now_ms, self._retention.closed + self._END_OFFSET + 1, self._retention.horizon + 1)
+        return max(now_ms, state.retention.closed + self._END_OFFSET + 1, state.retention.horizon + 1)
 
-    def _close_due(self, until: int, passed: int, now_ms: int, most: int) -> int:
+    def _close_due(self, state: State, until: int, passed: int, now_ms: int, most: int) -> int:
         """Close the due windows of a batch of keys, and return the number of keys.
 
         A window is due if it ends at or before the time `until`. `most` is the approximate batch size.
@@ -262,54 +254,54 @@ class DynamicWindows(ABC):
         and `until` close only because the input is idle. Their state is kept, so that further records can still correct
         the results.
         """
-        keys = self._close_timers.take(until, most)
-        if closed := list(self._close(keys, until)):
-            self._has_changed, latest = True, max(closed)[0]
-            self._retention.closed = max(self._retention.closed, latest)
+        if not (keys := state.close_timers.take(until, most)):
+            return 0
+        if closed := list(self._close(state, keys, until)):
+            state.has_changed = True
+            latest = max(closed)[0]
+            state.retention.closed = max(state.retention.closed, latest)
             if latest > passed:
                 size = sum(size for end, size in closed if end > passed)
-                self._retention.add(now_ms, latest, size, self._group.revise_ms, self._group.revise_bytes)
-        self._flush_if_large()
+                state.retention.add(now_ms, latest, size, self._group.revise_ms, self._group.revise_bytes)
+        self._flush_if_large(state)
         return len(keys)
 
-    def _emit_due(self, now_ms: int) -> None:
+    def _emit_due(self, state: State, now_ms: int) -> None:
         """Emit early results for the keys whose early timers are due."""
-        while keys := self._early_timers.take(now_ms):
-            self._emit_early(keys)
-            self._flush_if_large()
+        while keys := state.early_timers.take(now_ms):
+            self._emit_early(state, keys)
+            self._flush_if_large(state)
 
-    def _delete_due(self) -> None:
+    def _delete_due(self, state: State) -> None:
         """Delete the state that is older than the retention horizon. Emit its pending results first."""
-        horizon = self._retention.horizon
-        while self._close_due(horizon, horizon, 0, _BUFFERED_VALUES):  # Close all windows before deleting them.
+        horizon = state.retention.horizon
+        while self._close_due(state, horizon, horizon, 0, _BUFFERED_VALUES):  # Close all windows before deleting them.
             pass
         # Call `in_pieces` only if there is something to delete. If the commit's time budget is used up, that call would
         # pause the input even without any work to do.
-        if self._delete(1):
-            self._has_changed = True
-            self._context.in_pieces(self._delete)
+        if self._delete(state, 1):
+            state.has_changed = True
+            state.context.in_pieces(partial(self._delete, state))
 
-    def _delete(self, most: int) -> int:
+    def _delete(self, state: State, most: int) -> int:
         """Delete the expired entries of a batch of keys, and return the number of keys.
 
         `most` is the approximate batch size.
         """
-        until = self._retention.horizon - self._entry_life_ms
-        keys = self._delete_timers.take(until, most)
-        for key, line in zip(keys, self._timelines.load(keys), strict=True):
-            self._timelines.trim(key, line, until)
-        self._flush_if_large()
+        until = state.retention.horizon - self._entry_life_ms
+        if not (keys := state.delete_timers.take(until, most)):
+            return 0
+        for key, line in zip(keys, state.timelines.load(keys), strict=True):
+            state.timelines.trim(key, line, until)
+        self._flush_if_large(state)
         return len(keys)
 
-    def _flush_if_large(self) -> None:
-        if len(self._timelines) > _BUFFERED_ROWS // 16:
-            self._flush()
-        elif len(self._results) > _BUFFERED_ROWS // 16:
+    def _flush_if_large(self, state: State) -> None:
+        has_many_keys = len(state.timelines) > _BUFFERED_ROWS // 16
+        if has_many_keys:
+            state.timelines.flush()
+        if has_many_keys or len(self._results) > _BUFFERED_ROWS // 16:
             self._flush_results()
-
-    def _flush(self) -> None:
-        self._timelines.flush()
-        self._flush_results()
 
     def _flush_results(self) -> None:
         """Emit the buffered results, and report those that cannot be computed."""
@@ -319,43 +311,70 @@ class DynamicWindows(ABC):
             for succeeded, frame in bisected(results, self._finished, self._fail_result):
                 self._emit(succeeded, frame)
 
-    def _changed(self, key: bytes, line: Timeline, since: int) -> None:
+    def _changed(self, state: State, key: bytes, line: Timeline, since: int) -> None:
         """Schedule early results for the key's open windows that end at or after `since`."""
         if line.changed == NEVER:
             interval_ms = self._group.early_ms
             due = (self._context.clock.now_ms // interval_ms + 1) * interval_ms if interval_ms else UNKNOWN
-            self._early_timers.added.append((due, key))
+            state.early_timers.added.append((due, key))
         line.changed = min(line.changed, since)
 
     # Input.
 
-    def _take_singly(self, most: int) -> int:
+    def _with_clock_times(self, rows: InputRows) -> InputRows:
+        """Replace the times of records by their processing time."""
+        owners = [rows.owners] * rows.frame.height if isinstance(rows.owners, int) else rows.owners.tolist()
+        times = {owner: self._clock_time(self._states[owner], self._context.clock.now_ms) for owner in set(owners)}
+        for owner, time in times.items():
+            self._states[owner].added_ms = time
+        column = pl.Series(TIME, list(map(times.__getitem__, owners)), pl.Int64)
+        return rows._replace(frame=set_columns(rows.frame, [column, column.alias(STREAM_TIME)]))
+
+    def _add(self, inputs: Sequence[InputRows]) -> None:
+        """Aggregate new records in batches of bounded size, or one by one if each needs its own result."""
+        states = self._states
+        if self._group.emits_each or any(state.waiting for state in states.values()):
+            for owner, _, part in (part for rows in inputs for part in rows.ranges()):
+                states[owner].waiting.append_range(part)
+            if waiting := {partition: state for partition, state in states.items() if state.waiting}:
+                self._context.in_pieces(partial(self._take_singly, waiting))
+            for state in waiting.values():
+                state.waiting.save()
+            return
+        batch: list[InputRows] = []
+        for rows in inputs:
+            batch.append(rows)
+            is_full = sum(buffered.frame.height for buffered in batch) >= self._most_new
+            if is_full or self._what.calls_functions or rows is inputs[-1]:
+                self._take_rows(merged_rows(batch))
+                batch = []
+
+    def _take_singly(self, states: Mapping[int, State], most: int) -> int:
         """Process queued records so that each gets its own early result. Return the number processed.
 
         The records are aggregated in passes of one record per key. One pass is enough if `_prepare` can itself emit a
         result per record.
         """
-        if not self._waiting:
+        if not (peeked := peek_queues(((at, state.waiting, len(state.waiting)) for at, state in states.items()), most)):
             return 0
-        frame = with_added_fields(self._waiting.peek(most), self._what)
+        frame = with_added_fields(with_tasks(*peeked), self._what)
         rounds = np.zeros(frame.height, np.int64)
         if not self._prepares_singly:
             rounds = frame.select(pl.int_range(pl.len()).over(GROUP_KEY)).to_series().to_numpy()
         rounds = rounds[np.maximum.accumulate(rounds) < _ROUNDS_AT_ONCE]
+        counts = [(states[at], min(stop, len(rounds)) - start) for at, start, stop in peeked[1] if start < len(rounds)]
         for number in range(rounds.max() + 1):
-            self._new.append(frame[np.flatnonzero(rounds == number)])
-            self._take_new()
-            self._emit_due(UNKNOWN)
-        self._flush()
-        self._waiting.consume(len(rounds))
+            self._take_rows(take_rows(frame, np.flatnonzero(rounds == number)))
+            for state, _ in counts:
+                self._emit_due(state, UNKNOWN)
+        for state, count in counts:
+            state.timelines.flush()
+            state.waiting.consume(count)
+        self._flush_results()
         return len(rounds)
 
-    def _take_new(self) -> None:
-        """Aggregate the buffered rows. A row is one record, or a partial session from an upstream task."""
-        if not self._new:
-            return
-        frame = concat_rows(self._new)
-        self._new = []
+    def _take_rows(self, frame: pl.DataFrame) -> None:
+        """Aggregate rows. A row is one record, or a partial session from an upstream task."""
         if LAST not in frame.columns:
             self._take(frame)
             return
@@ -369,15 +388,19 @@ class DynamicWindows(ABC):
         """Drop the late and expired records of `frame`, and aggregate the rest."""
         times = frame[TIME].to_numpy()
         is_late = late_records(self._window, self._group.grace_ms, times, frame[STREAM_TIME].to_numpy())
-        is_dropped = is_late | self._is_expired(times)
+        is_dropped = is_late | self._is_expired(times, self._horizons(frame))
         if is_dropped.any():
             self._context.drop(LATE, frame.filter(pl.Series(is_late)))
             self._expired(_per_record(frame.filter(pl.Series(is_dropped & ~is_late))))
             frame = frame.filter(pl.Series(~is_dropped))
         if frame.height:
             rows = self._context.values(0, frame) if self._what.fields is None else ()
-            frame = frame.with_columns(row_numbers(ROW, frame.height), row_numbers(ORIGIN, frame.height))
+            frame = set_columns(frame, [row_numbers(ROW, frame.height), row_numbers(ORIGIN, frame.height)])
             self._aggregate(ColumnBatch(frame, self._what.of, rows))
+
+    def _horizons(self, frame: pl.DataFrame) -> Timestamps | int:
+        """Return the retention horizon of each row's partition."""
+        return values_by_owner({at: state.retention.horizon for at, state in self._states.items()}, frame)
 
     def _expired(self, frame: pl.DataFrame) -> None:
         """Drop records whose windows can no longer be corrected, and log a warning."""
@@ -389,7 +412,7 @@ class DynamicWindows(ABC):
             "windows that closed while the input was idle, increase revise_for or revise_bytes in window()",
             self._what.name,
             frame.height,
-            self._retention.horizon,
+            self._states[frame[TASK][0]].retention.horizon,
             now_ms=self._context.clock.now_ms,
         )
 
@@ -410,7 +433,9 @@ class DynamicWindows(ABC):
         """Order a batch by group key and time, and encode the group values of each key."""
         frame = batch.with_fields(name for expr in self._group.by.values() for name in fields_of(expr))
         times = frame[TIME].to_numpy()
-        ordered = key_order(frame.select(GROUP_KEY), times)
+        owners = frame[TASK].to_numpy() if len(self._states) > 1 else next(iter(self._states))
+        ordered = key_order(frame[GROUP_KEY].to_frame(), times, owners)
+        spans = runs(owners if isinstance(owners, int) else owners[ordered.firsts], len(ordered.firsts))
         keys = frame[GROUP_KEY].rechunk()[ordered.firsts]
         if not self._by:
             try:
@@ -420,11 +445,18 @@ class DynamicWindows(ABC):
         groups = [b""] * len(keys)
         if self._groups is not None:
             groups = self._groups.encode(evaluated(frame[ordered.firsts], self._by))
-        return SortedRecords(batch, keys.to_list(), groups, ordered, times[ordered.order])
+        return SortedRecords(batch, keys.to_list(), groups, ordered, times[ordered.order], spans)
+
+    def _loaded(self, records: SortedRecords) -> Iterator[tuple[State, bytes, Timeline]]:
+        """Yield each key of a batch with its partition's state and its timeline."""
+        for partition, start, stop in records.spans:
+            state = self._states[partition]
+            keys = records.keys[start:stop]
+            yield from zip(repeat(state), keys, state.timelines.load(keys), strict=False)
 
     def _partial(self, records: SortedRecords, is_first: Mask) -> list[bytes]:
         """Return one partial aggregate per run of sorted records. A run begins where `is_first` is true."""
-        frame = records.batch.frame.with_columns(records.ordered.run_numbers(is_first))
+        frame = set_columns(records.batch.frame, [records.ordered.run_numbers(is_first)])
         if LAST in frame.columns:
             return self._parts.merge_portable(frame)
         # A reduce sees the records in the order of time.
@@ -433,8 +465,8 @@ class DynamicWindows(ABC):
     # Output.
 
     def _fail_result(self, results: list[Any], error: Exception) -> None:
-        """Report a result that could not be computed. `results` holds one tuple, whose first item is the key."""
-        self._context.fail(0, {GROUP_KEY: results[0][0]}, self._explained(error))
+        """Report a result that could not be computed. It is a tuple from the key to the partition."""
+        self._context.fail(0, {GROUP_KEY: results[0][0], TASK: results[0][-1]}, self._explained(error))
 
     def _explained(self, error: Exception) -> Exception:
         """Return the error to report for a failed aggregate. Raise StateMismatch if stored state is the cause."""
@@ -465,9 +497,11 @@ class DynamicWindows(ABC):
     def _emit(self, results: Sequence[WindowResult], frame: pl.DataFrame) -> None:
         """Emit the finished rows in `frame` with the keys, change kinds and headers of `results`."""
         keys, changes, headers = (list(map(itemgetter(at), results)) for at in (0, 5, 6))
+        owners = np.array(list(map(itemgetter(7), results))) if len(self._states) > 1 else results[0][7]
         metadata = [
             pl.Series(KEY, keys, pl.Binary),
-            (frame[WINDOW_END] + (self._END_OFFSET - self._backdated_ms)).alias(TIME),
+            pl.Series(TIME, frame[WINDOW_END].to_numpy() + (self._END_OFFSET - self._backdated_ms)),
+            task_column(owners, len(keys)),
         ]
         if changes.count(ChangeKind.INSERT) < len(changes):
             metadata.append(pl.Series(CHANGE, np.asarray(changes, np.int8)))
@@ -484,6 +518,24 @@ class DynamicWindows(ABC):
         with stored_values(self._what.name):
             values = self._serde.decode(frame[REDUCED].to_list())
         self._context.emit(pl.DataFrame(metadata), values)
+
+
+class _CommittedWindows:
+    """The `KeyWindows` of one partition."""
+
+    def __init__(self, state: WindowPartition, windows: Callable[[bytes, int], pl.DataFrame], end_offset: int) -> None:
+        self._timelines = state.timelines
+        self._windows = windows
+        self._end_offset = end_offset
+
+    def keys(self, start: bytes = b"", stop: bytes | None = None) -> Iterator[bytes]:
+        return self._timelines.keys(start, stop)
+
+    def windows(self, key: bytes, since: int = UNKNOWN) -> pl.DataFrame:
+        return self._windows(key, since)
+
+    def last_time(self, end: int) -> int:
+        return end + self._end_offset
 
 
 def _per_record(frame: pl.DataFrame) -> pl.DataFrame:

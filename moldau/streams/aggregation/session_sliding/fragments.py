@@ -21,8 +21,9 @@ from moldau.streams.columnar.batch import KEY, STREAM_TIME, TIME, ColumnBatch
 from moldau.streams.columnar.column_reader import ColumnReader
 from moldau.streams.columnar.frames import take_rows
 from moldau.streams.columnar.grouping import find_groups, sort_order
+from moldau.streams.columnar.owners import Owners
 from moldau.streams.dsl.column_layout import ColumnLayout
-from moldau.streams.dsl.topology import AggregationNode, TopologyNode
+from moldau.streams.dsl.topology import AggregationNode
 from moldau.streams.dsl.windowing import SessionNode
 from moldau.streams.dsl.windows import Session
 from moldau.streams.execution.stream_time import Timestamps
@@ -54,9 +55,13 @@ class KeyOrder(NamedTuple):
         return pl.Series(ID, runs)
 
 
-def key_order(keys: pl.DataFrame, times: Timestamps) -> KeyOrder:
-    """Return the order that sorts rows by key and time, and the key number of each sorted row."""
+def key_order(keys: pl.DataFrame, times: Timestamps, owners: Owners) -> KeyOrder:
+    """Return the order that sorts rows by partition, key and time, and the key number of each sorted row."""
     firsts, numbers = find_groups(keys)
+    if not isinstance(owners, int):
+        by_owner = owners[firsts].argsort(kind="stable")
+        firsts = firsts[by_owner]
+        numbers = by_owner.argsort()[numbers]
     order = sort_order(numbers, times)
     return KeyOrder(firsts, order, numbers[order])
 
@@ -109,10 +114,8 @@ class SessionCombiner:
         return [batch.having(take_rows(frame, earliest).hstack(added)), *rest]
 
 
-def combiner_of(node: TopologyNode, layout: ColumnLayout) -> SessionCombiner | None:
-    """Return a combiner if the node is a session aggregation whose input can be pre-aggregated."""
-    if not isinstance(node, SessionNode):
-        return None
+def combiner_of(node: SessionNode, layout: ColumnLayout) -> SessionCombiner | None:
+    """Return a combiner if the input of a session aggregation can be pre-aggregated."""
     what = node.aggregation
     window = node.aggregation.group.window
     assert isinstance(window, Session)

@@ -211,22 +211,28 @@ class KeyTimers:
         self._store = store
         self._prefix = prefix
         self.added: list[tuple[int, bytes]] = []
+        self._first: int | None = None  # the time of the first stored timer, if it is known
 
     def first(self) -> int:
         """Return the time of the first timer, or NEVER."""
-        stored = next(self._store.range(self._prefix, self._prefix + time_key(NEVER)), None)
-        return min(NEVER if stored is None else key_time(stored[0][1:]), min(self.added, default=(NEVER,))[0])
+        if self._first is None:
+            stored = next(self._store.range(self._prefix, self._prefix + time_key(NEVER)), None)
+            self._first = NEVER if stored is None else key_time(stored[0][1:])
+        return min(self._first, min(self.added)[0]) if self.added else self._first
 
     def take(self, time: int, most: int = _TIMERS_AT_ONCE) -> list[bytes]:
         """Remove a batch of timers that are due by `time`, and return their keys. Repeat until the list is empty."""
+        if time < self.first():
+            return []
         timers = self.added
-        self.added = []
         limit = len(timers) + most
-        for place, data in self._store.range(self._prefix, self._prefix + time_key(time + 1)):
+        self._first = NEVER
+        for place, data in self._store.range(self._prefix, self._prefix + time_key(NEVER)):
+            if (first := key_time(place[1:])) > time or len(timers) >= limit:
+                self._first = first
+                break
             timers += _decode_timers(data)
             self._store.delete(place)
-            if len(timers) >= limit:
-                break
         timers.sort()
         due = bisect_right(timers, time, key=itemgetter(0))
         self.added = timers[due:]
@@ -234,6 +240,9 @@ class KeyTimers:
 
     def flush(self) -> None:
         """Write the added timers to the store, several in each record."""
+        if not self.added:
+            return
+        self._first = self.first()
         timers = sorted(self.added)
         self.added = []
         for first in range(0, len(timers), _TIMERS_PER_RECORD):
@@ -284,6 +293,8 @@ class Retention(msgspec.Struct, array_like=True):
         limit `limit_ms` and the size limit `limit_bytes`.
         """
         self.horizon = max(self.horizon, final)
+        if not self.revisable:
+            return
         size = sum(step[2] for step in self.revisable)
         while self.revisable and (size > limit_bytes or now_ms - self.revisable[0][0] > limit_ms):
             _, end, freed = self.revisable.pop(0)

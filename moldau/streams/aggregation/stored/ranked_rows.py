@@ -17,7 +17,7 @@ from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.dsl.aggregate_kinds import Algorithm
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.regrouping import StoredAggregationNode
-from moldau.streams.dsl.topology import AggregationNode, TopologyNode
+from moldau.streams.dsl.topology import AggregationNode
 from moldau.streams.dsl.values.expression_types import type_of
 from moldau.streams.dsl.values.expressions import FieldExpr
 from moldau.streams.dsl.values.schema import FieldType
@@ -84,9 +84,9 @@ def _can_rank(aggregate: Aggregate, what: AggregationNode) -> bool:
     return takes_all and is_ranking and type_of(aggregate.by[0], what.of.schema) is FieldType.INT
 
 
-def rank_filter_of(node: TopologyNode) -> RankFilter | None:
+def rank_filter_of(node: StoredAggregationNode) -> RankFilter | None:
     """Return a `RankFilter` for the node's input, or None if its input cannot be filtered by rank."""
-    if not isinstance(node, StoredAggregationNode) or not (node.becomes_final and node.takes_retractions):
+    if not (node.becomes_final and node.takes_retractions):
         return None
     what = node.aggregation
     if what.group.window is None or what.fields is None or what.group.emits_each:

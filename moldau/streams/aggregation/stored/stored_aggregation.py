@@ -16,6 +16,7 @@ import polars as pl
 
 from moldau.streams.aggregation.elements import SIGN, GroupedRows
 from moldau.streams.aggregation.partial.window_assignment import assign_panes, pane_start, pane_windows
+from moldau.streams.aggregation.stored.ranked_rows import RankFilter, rank_filter_of
 from moldau.streams.aggregation.stored.readers import feeds_only_topics
 from moldau.streams.aggregation.stored.stored_groups import (
     WINDOW,
@@ -23,6 +24,7 @@ from moldau.streams.aggregation.stored.stored_groups import (
     PreparedBatch,
     StoredGroups,
     group_id,
+    key_of_entry,
     key_of_group,
 )
 from moldau.streams.aggregation.stored.stored_windows import StoredWindows
@@ -43,13 +45,16 @@ from moldau.streams.columnar.batch import (
     signs,
 )
 from moldau.streams.columnar.frames import constant_column, set_columns
+from moldau.streams.columnar.kernel_loading import load_kernels
 from moldau.streams.dsl.aggregate_kinds import Algorithm
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.topology import TOTAL
 from moldau.streams.dsl.windows import Hopping
 from moldau.streams.execution.changes import RowChanges
 from moldau.streams.execution.error_handling import EXPIRED, LATE, RECORD_ERRORS, reported_row
-from moldau.streams.execution.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.input_rows import Sender
+from moldau.streams.execution.operator import GROUP_KEY, InputProgress, OperatorContext, PartitionOperator
+from moldau.streams.execution.step_kind import Combination, Traces, Traits
 from moldau.streams.execution.table_queries import QueryableOperator
 from moldau.streams.state.keyed_store import KeyedStore, key_time
 from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
@@ -57,8 +62,27 @@ from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 _RECORD = "\0record"  # numbers the input records; both rows of an update have the same number
 
 
-class StoredAggregation(QueryableOperator):
+class StoredAggregation(PartitionOperator, QueryableOperator):
     """Aggregates the records of one partition in a keyed store, and emits the changed results."""
+
+    @staticmethod
+    def traits(node: StoredAggregationNode) -> Traits:
+        group = node.aggregation.group
+        has_timers = node.becomes_final or group.window is not None or group.ttl_ms is not None
+        return Traits(
+            has_timers=has_timers,
+            follows_clock=group.follows_clock,
+            grace_ms=group.grace_ms,
+            is_packed=node.ranks_changing_rows and load_kernels() is not None,  # Only kernels scan such a store fast.
+            groups_input=True,
+            combination=None if has_timers else Combination(key_of_entry),
+            sender_inputs=None if node.becomes_final else (),
+            traces=Traces.BY_GROUP,
+        )
+
+    @staticmethod
+    def result_filter(node: StoredAggregationNode) -> RankFilter | None:
+        return rank_filter_of(node)
 
     def __init__(self, node: StoredAggregationNode, context: OperatorContext) -> None:
         """Set up the operator that aggregates one partition's records in a keyed store."""
@@ -74,6 +98,7 @@ class StoredAggregation(QueryableOperator):
         self._skips_same = node.takes_retractions and not what.group.emits_each
         # An unchanged row has an unchanged result, unless the result reads the store or calls the user's code.
         algorithms = {aggregate.traits.algorithm for aggregate in what.aggregates.values()}
+        self.scans_for_key = Algorithm.COLLECT in algorithms
         self._skips_same_rows = self._skips_same and not algorithms & {Algorithm.COLLECT, Algorithm.ACCUMULATOR}
         self._omits_old_rows = self._skips_same and what.group.window is None and feeds_only_topics(context.plan.step)
         self._new: list[tuple[Sender, pl.DataFrame]] = []
@@ -119,12 +144,13 @@ class StoredAggregation(QueryableOperator):
             self._context.in_pieces(partial(self._groups.finalize, self._watermark, expires_ms))
         return times
 
-    def finish_replay(self) -> None:
+    def finish_replay(self) -> bool:
         """Make sure that a global aggregate has a result row after a replay.
 
         This holds even if all input was deleted.
         """
         self._needs_initial_row |= self._node.is_total and not self._what.reduces
+        return True
 
     def _add_initial_row(self) -> None:
         """Create the result row of a global aggregate that has no records yet."""

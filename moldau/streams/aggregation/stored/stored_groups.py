@@ -46,7 +46,7 @@ from moldau.streams.dsl.column_layout import UNEDITED, CellOrder, ColumnLayout
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.execution.operator import GROUP_KEY
-from moldau.streams.state.keyed_store import KeyedStore, key_prefix, key_time, prefix_end, time_key
+from moldau.streams.state.keyed_store import KeyedStore, key_prefix, key_time, prefix_end, prefixed_key, time_key
 from moldau.streams.state.size_limit import SizeLimit
 from moldau.streams.state.time_progress import UNKNOWN
 
@@ -351,6 +351,11 @@ class StoredGroups:
 def window_prefixes(window: bytes) -> list[bytes]:
     """Return the prefixes of a window's store keys. `window` is the `time_key` of its start."""
     return [_GROUP + window, _MEMBER + window]
+
+
+def key_of_entry(entry: bytes) -> bytes:
+    """Return the record key of the group to which a "g" or "m" entry belongs."""
+    return prefixed_key(entry[9:])
 
 
 def key_of_group(group: bytes) -> bytes:

@@ -21,6 +21,10 @@ class ChangeShuffleWriter(ShuffleWriter):
         """Return the messages, which are already encoded."""
         return pl.Series(batch.selected(), dtype=pl.Binary) if (column := batch.original_json()) is None else column
 
+    def _deliver_all(self, _frame: pl.DataFrame, _senders: Owners) -> bool:
+        """Decline, because only `_send` can copy an event to all partitions."""
+        return False
+
     def _send(self, frame: pl.DataFrame, senders: Owners) -> None:
         """Send change events to their keys' partitions, in order. An event without a key goes to all partitions."""
         start = 0

@@ -176,7 +176,8 @@ class MergeStage(Stage):
         assert isinstance(owners, int)
         self._reported(owners)
         try:
-            parts = self._format.decode(without_time_records(records, self._times[owners]).values)  # type: ignore[arg-type]
+            records, _ = without_time_records(records, owners, self._times)
+            parts = self._format.decode(records.values)  # type: ignore[arg-type]
             self._table.aggregator.check(parts)
         except (msgspec.ValidationError, Broken) as error:
             reason = f"a value in its repartition topic has another type: {error}"

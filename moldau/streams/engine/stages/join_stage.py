@@ -67,8 +67,7 @@ class JoinStage(Stage):
 
     def feed(self, owners: Owners, records: RecordColumns) -> None:
         """Decode repartitioned stream records, join them, and run the later steps on the results."""
-        assert isinstance(owners, int)
-        records = without_time_records(records, self._times[owners])
+        records, owners = without_time_records(records, owners, self._times)
         if not len(records):
             return
         carried = [decode_join_record(value or b"") for value in records.values]

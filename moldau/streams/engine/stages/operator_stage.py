@@ -1,32 +1,32 @@
 """The stage of a stateful operator.
 
-Each partition has a task with its own store and changelog, so that it can move to another process. Running a task has
-a fixed cost of about a thousand rows. The operators of tables therefore run once for all partitions, as
-`CombinedTasks`, unless the batch is large or a task has unfinished work.
+Each partition has a task with its own store and changelog, so that it can move to another process. Running an operator
+has a fixed cost of about a thousand rows. It therefore runs once for all tasks, unless the batch is large or a task has
+unfinished work.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
+from functools import lru_cache
+from operator import attrgetter
 
+import numpy as np
 import polars as pl
 
 from moldau.streams.aggregation.columns import with_added_fields
-from moldau.streams.columnar.owners import Owners, split_rows
+from moldau.streams.columnar.owners import Owners, runs
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.dsl.plan import OperatorPlan
-from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.row_versions import computes_versions
-from moldau.streams.dsl.table_lookups import TableLookupNode
-from moldau.streams.dsl.tables import MatchNode, TableJoinNode
 from moldau.streams.dsl.windowing import aggregation_of
-from moldau.streams.engine.combined_tasks import CombinedTasks, InputRows
-from moldau.streams.engine.frontiers import grouping_of
+from moldau.streams.engine.combined_tasks import CombinedTasks
 from moldau.streams.engine.handover import Handover
-from moldau.streams.engine.input_times import ProgressReport
+from moldau.streams.engine.input_times import InputTimes, ProgressReport
 from moldau.streams.engine.key_forms import SAMPLE_KEYS, key_forms
+from moldau.streams.engine.operator_services import OperatorServices
 from moldau.streams.engine.operator_task import OperatorTask
 from moldau.streams.engine.operator_traces import note_input
 from moldau.streams.engine.stages.stage import Logs, Stage
@@ -34,19 +34,22 @@ from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.errors import StateMismatch
 from moldau.streams.execution.changelog_writer import ChangelogWriter
 from moldau.streams.execution.error_handling import ErrorPolicy
-from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, Sender
+from moldau.streams.execution.input_rows import InputRows, Sender
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress
 from moldau.streams.execution.recent_drops import RecentDrops
 from moldau.streams.execution.source_offsets import Offsets
-from moldau.streams.operators.captured_table import CapturedTable
-from moldau.streams.operators.combinations import Combination, combination_of
+from moldau.streams.operators.factory import create_operator, traits_of
 from moldau.streams.state.formats import shuffle_format
-from moldau.streams.state.formats.shuffle_format import ShuffleProgress
+from moldau.streams.state.formats.shuffle_format import ShuffleChunk, ShuffleProgress
 from moldau.streams.state.memory_budget import MemoryBudget
+from moldau.streams.state.size_limit import SizeLimit
 from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
 COMBINED_ROWS = 256  # Up to this many rows per partition, one run for all partitions is faster.
 _IDLE = TimeProgress(idle=True)
-_TABLE_JOINS = (TableJoinNode, MatchNode, TableLookupNode)
+_PARTITION = attrgetter("partition")
+_DEFAULT_MESSAGE_BYTES = SizeLimit().message_bytes
+_CACHED_BYTES = 256  # Only progress records are this small. Every partition gets the same ones.
 
 
 def _unreported(policy: ErrorPolicy) -> ErrorPolicy:
@@ -91,13 +94,14 @@ class OperatorStage(Stage):
         self._handover = handover
         self._memory = memory
         self._fields = {index: sender.what.fields for index, sender in plan.inputs.items()}
-        self._key_forms = key_forms(plan.what) if type(plan.what) in _TABLE_JOINS else None
+        self.traits = traits_of(plan.what)
+        self._key_forms = key_forms(plan.what) if self.traits.joins_record_keys else None
         self._awaits_tables = bool(plan.awaited_topics)
-        is_relayed = any(shuffle.is_relay for shuffle in flow.shuffles)
-        self._combination = None if is_relayed else combination_of(plan.what)
-        self.has_timers = self._combination is None
-        group = grouping_of(plan.step)
-        self._follows_clock = isinstance(plan.what, ProcessNode) or (group is not None and group.follows_clock)
+        self._is_relayed = any(shuffle.is_relay for shuffle in flow.shuffles)
+        self._combination = None if self._is_relayed else self.traits.combination
+        self.has_timers = self.traits.has_timers or self._is_relayed
+        self._services = OperatorServices(plan, 0, flow, policies)
+        self.operator = create_operator(plan.what, self._services)
         self._combined: CombinedTasks | None = None
         self._shared: list[bytes | None] = []  # the values of `Combination.shared_keys` that `_combined` has read
         self._new: list[InputRows] = []
@@ -108,7 +112,8 @@ class OperatorStage(Stage):
 
     def open(self, partition: int, times: str, logs: Logs) -> None:  # noqa: ARG002
         log = logs[self.plan.changelog]
-        task = OperatorTask(self.plan, self._flow, self._policies, self._changelog(partition), log, self._memory)
+        changelog = self._changelog(partition)
+        task = OperatorTask(self.operator, self.plan, self._flow, self._policies, changelog, log, self._memory)
         task.owns_total = partition == self.total_partition
         self.tasks[partition] = task
         self._combined = None
@@ -143,7 +148,7 @@ class OperatorStage(Stage):
 
     @property
     def needs_every_commit(self) -> bool:
-        return bool(self._unfinished) or self._follows_clock or super().needs_every_commit
+        return bool(self._unfinished) or self.traits.follows_clock or super().needs_every_commit
 
     @property
     def pending_rows(self) -> int:
@@ -153,37 +158,49 @@ class OperatorStage(Stage):
     # Input.
 
     def feed(self, owners: Owners, records: RecordColumns) -> None:
-        assert isinstance(owners, int)
-        for value in records.values:
-            message = shuffle_format.decode_message(value or b"")
-            sender = Sender(message.input, message.partition)
-            if sender.input not in self.plan.inputs:
-                raise StateMismatch(self.plan.what.name, "its repartition topic has records of a removed input")
-            if isinstance(message, ShuffleProgress):
-                self.report([owners], _decoded_report(message))
-            else:
-                self.tasks[owners].await_report(sender)
-                self._reported.add(owners)
-                self.add(self._checked(sender.input, shuffle_format.frame_from_bytes(message.rows)), owners, sender)
+        values = records.values
+        for partition, start, stop in runs(owners, len(values)):
+            (times,) = self._times_of([partition])
+            for value in values[start:stop]:
+                message = (_cached_message if len(value or b"") < _CACHED_BYTES else _message)(value or b"")
+                if message.input not in self.plan.inputs:
+                    raise StateMismatch(self.plan.what.name, "its repartition topic has records of a removed input")
+                if isinstance(message, ProgressReport):
+                    times.update(message)
+                else:
+                    times.await_report(Sender(message.input, message.partition))
+                    frame = self._checked(message.input, shuffle_format.frame_from_bytes(message.rows))
+                    self.add(frame, partition, message.input, message.partition)
 
-    def add(self, frame: pl.DataFrame, owners: Owners, sender: Sender) -> None:
+    def add(self, frame: pl.DataFrame, owners: Owners, input: int, senders: Owners) -> None:
         """Take rows for the next commit."""
         self.is_due = True
         self._handover.count(frame)
         if self._key_forms is not None and not self._key_forms.is_decided:
             keys = frame[GROUP_KEY]
             keys = keys.drop_nulls() if keys.null_count() else keys
-            self._key_forms.add(sender.input, *keys.head(SAMPLE_KEYS).to_list())
+            self._key_forms.add(input, *keys.head(SAMPLE_KEYS).to_list())
         if causes := self._flow.policy.clock.causes:
-            note_input(causes, self.plan.step, frame)
-        self._new.append(InputRows(sender, frame, owners))
+            note_input(causes, self.plan.step, self.traits, frame)
+        self._new.append(InputRows(input, frame, owners, senders))
 
     def report(self, partitions: Collection[int], report: ProgressReport) -> None:
         """Tell partitions how far the tasks before them have advanced."""
+        for times in self._times_of(partitions):
+            times.update(report)
+
+    def _times_of(self, partitions: Collection[int]) -> Iterable[InputTimes]:
+        """Return the reports of these partitions for an update. No other partition shares the returned objects."""
         self.is_due = True
         self._reported.update(partitions)
-        for partition in partitions:
-            self.tasks[partition].report(report)
+        if len(partitions) == len(self.tasks):
+            return {id(task.times): task.times for task in self.tasks.values()}.values()
+        tasks = [self.tasks[partition] for partition in partitions]
+        shared = {id(task.times): task.times for task in tasks}
+        copies = {number: times.copy() for number, times in shared.items()}
+        for task in tasks:
+            task.times = copies[id(task.times)]
+        return copies.values()
 
     def _checked(self, input: int, frame: pl.DataFrame) -> pl.DataFrame:
         """Return an input's rows, adapted to an edit of the aggregation's columns if there was one.
@@ -210,33 +227,42 @@ class OperatorStage(Stage):
             written = combined.routed.changed
             combined.routed.changed = set()
         self._new = []
-        due = self._distribute(new) | self._unfinished
+        due = self._unfinished.union(*(_partitions(rows.owners) for rows in new))
         if self._combination is not None:
             for partition in reported - due:
-                self._pass_progress(self.tasks[partition], self._combination)
-        elif self._follows_clock or self._flow.policy.clock.checks_timers:
-            due.update(self.tasks)
+                self._pass_progress(self.tasks[partition])
         else:
             due |= reported
-        self._advance(due, now_ms)
+            if self.traits.follows_clock or (self.has_timers and self._services.clock.checks_timers):
+                due.update(self._timed_partitions(now_ms))
+        self._unfinished = set()
+        for tasks, inputs in self._runs(due, new) if due else ():
+            self._advance(tasks, inputs, now_ms)
         for partition in written - due:
             self.tasks[partition].write_changes()
         self._flow.commit(self._results, now_ms)
+
+    def _timed_partitions(self, now_ms: int) -> Iterator[int]:
+        """Yield the partitions that have work without new input."""
+        saves_times = self._services.clock.checks_timers
+        for partition, task in self.tasks.items():
+            if task.state.is_due(now_ms) or (saves_times and task.has_unsaved_times):
+                yield partition
 
     def _take_reports(self) -> set[int]:
         """Update the input progress of the tasks that have new reports, and return their partitions."""
         reported = self._reported
         self._reported = set()
-        previous = None
+        # Tasks usually have the same reports. Combining them for each task would take quadratic time.
+        known: list[tuple[InputTimes, InputProgress]] = []
         for task in map(self.tasks.__getitem__, reported):
-            # Tasks usually have the same reports. Combining them for each task would take quadratic time.
-            if previous is None or task.times != previous.times:
-                previous = task
-                self._inputs[task.partition] = task.times.progress()
-            self._inputs[task.partition] = self._inputs[previous.partition]
-        for task in map(self.tasks.__getitem__, reported):
-            task.progress = self._inputs[task.partition].combined
-            task.times.watermark = task.progress.shown
+            own = task.times
+            if (equal := next((pair for pair in known if pair[0] is own or pair[0] == own), None)) is None:
+                known.append(equal := (own, own.progress()))
+            task.times, self._inputs[task.partition] = equal
+            task.progress = equal[1].combined
+        for times, progress in known:
+            times.watermark = progress.combined.shown
         return reported
 
     def _combined_tasks(self) -> CombinedTasks | None:
@@ -256,27 +282,14 @@ class OperatorStage(Stage):
         if len(shared) > len(combination.shared_keys):
             return None
         if self._combined is None or shared != self._shared:
-            self._combined = CombinedTasks(tasks, combination, self._flow, self._policies)
+            self._combined = CombinedTasks(self.operator, tasks, combination, self._flow, self._policies)
             self._shared = shared
         return self._combined
 
-    def _distribute(self, inputs: Sequence[InputRows]) -> set[int]:
-        """Pass rows to their tasks, and return the partitions that got any."""
-        if self._awaits_tables:
-            ends = self._source_ends()
-            for task in self.tasks.values():
-                task.source_ends = ends
-        partitions = set()
-        for sender, frame, owners in inputs:
-            for partition, rows in split_rows(frame, owners):
-                self.tasks[partition].add(sender, rows)
-                partitions.add(partition)
-        return partitions
-
-    def _pass_progress(self, task: OperatorTask, combination: Combination) -> None:
+    def _pass_progress(self, task: OperatorTask) -> None:
         """Derive the progress of a task that has no work from the progress of its input."""
         inputs = self._inputs[task.partition]
-        progress = inputs.combined if combination.has_event_time else _IDLE
+        progress = inputs.combined if self.traits.has_event_time else _IDLE
         if inputs.read_ms != UNKNOWN:
             progress = progress._replace(read_ms=inputs.read_ms)
         self._results[task.partition] = progress
@@ -284,24 +297,86 @@ class OperatorStage(Stage):
             if shuffle.reports_offsets:
                 shuffle.include(task.partition, task.input_offsets.combined())
 
-    def _advance(self, due: set[int], now_ms: int) -> None:
-        """Run tasks one by one."""
-        budget = self._flow.policy.clock.budget
-        self._unfinished = set()
-        for task in [task for task in self.tasks.values() if task.partition in due] if due else ():
-            partition = task.partition
-            had_time = budget.has_time
-            self._results[partition] = task.advance(self._inputs[partition], now_ms)
-            is_waiting = isinstance(task.operator, CapturedTable) and task.operator.is_waiting
-            if task.has_backlog or task.cancel_calls or is_waiting:
-                self._unfinished.add(partition)
-            if had_time and not budget.has_time:  # Let the other tasks go first in the next commit.
-                self.tasks = {number: other for number, other in self.tasks.items() if other is not task} | {
-                    partition: task
-                }
+    def _runs(self, due: set[int], new: Sequence[InputRows]) -> list[tuple[list[OperatorTask], Sequence[InputRows]]]:
+        """Divide the due tasks into the groups that run together, and return each group with its rows."""
+        is_small = sum(rows.frame.height for rows in new) <= COMBINED_ROWS * len(self.tasks)
+        may_combine = is_small and self.operator.combines_partitions
+        groups: list[list[OperatorTask]] = []
+        for task in (task for task in self.tasks.values() if task.partition in due):
+            group = self._group_for(task, groups) if may_combine and not task.has_backlog else None
+            if group is None:
+                groups.append([task])
+            else:
+                group.append(task)
+        if (limit := self._services.clock.size_limit.message_bytes) < _DEFAULT_MESSAGE_BYTES:
+            new = [piece for rows in new for piece in _pieces(rows, limit // 2)]
+        if len(groups) == 1:
+            return [(groups[0], new)]
+        by_partition = defaultdict(list)
+        for rows in new:
+            for owner, sender, frame in rows.frames():
+                by_partition[owner].append(InputRows(rows.input, frame, owner, sender.partition))
+        return [(group, [rows for task in group for rows in by_partition[task.partition]]) for group in groups]
+
+    def _group_for(self, task: OperatorTask, groups: Iterable[list[OperatorTask]]) -> list[OperatorTask] | None:
+        """Return a group whose tasks have the same input progress as this task, and no backlog."""
+        own = self._inputs[task.partition]
+        for group in groups:
+            other = self._inputs[group[0].partition]
+            if not group[0].has_backlog and (other is own or other == own):
+                return group
+        return None
+
+    def _advance(self, tasks: list[OperatorTask], inputs: Sequence[InputRows], now_ms: int) -> None:
+        """Run the operator once for a group of tasks, and write their changelogs."""
+        services = self._services
+        budget = services.clock.budget
+        had_time = budget.has_time
+        tasks.sort(key=_PARTITION)
+        services.partition = tasks[0].partition
+        services.has_several = len(tasks) > 1
+        services.has_backlog = False
+        ends = self._source_ends() if self._awaits_tables else {}
+        for task in tasks:
+            task.source_ends = ends
+            task.begin()
+        if self._is_relayed:
+            (task,) = tasks
+            task.relay.advance(frame for rows in inputs for _, _, frame in rows.frames())
+        progress = self._inputs[services.partition]
+        results = self.operator.advance({task.partition: task.state for task in tasks}, inputs, progress, now_ms)
+        for task, result in zip(tasks, results, strict=True):
+            task.has_backlog |= services.has_backlog
+            self._results[task.partition] = task.finish(result, progress)
+            if task.has_backlog or task.cancel_calls or task.state.is_waiting:
+                self._unfinished.add(task.partition)
+        if had_time and not budget.has_time:  # Let the other tasks go first in the next commit.
+            last = {task.partition: task for task in tasks}
+            self.tasks = {number: task for number, task in self.tasks.items() if number not in last} | last
 
 
-def _decoded_report(message: ShuffleProgress) -> ProgressReport:
+def _partitions(owners: Owners) -> Iterable[int]:
+    return [owners] if isinstance(owners, int) else np.bincount(owners).nonzero()[0].tolist()
+
+
+def _pieces(rows: InputRows, most_bytes: int) -> Iterator[InputRows]:
+    """Split rows into pieces of about `most_bytes`.
+
+    An operator may store a frame as one value, and stores split their values only for the default record size.
+    """
+    for owner, sender, frame in rows.frames():
+        for piece in frame.iter_slices(max(1, most_bytes // shuffle_format.row_bytes(frame))):
+            yield InputRows(rows.input, piece, owner, sender.partition)
+
+
+def _message(data: bytes) -> ShuffleChunk | ProgressReport:
+    """Decode a record of a repartition topic."""
+    message: ShuffleChunk | ShuffleProgress = shuffle_format.decode_message(data)
+    if not isinstance(message, ShuffleProgress):
+        return message
     time = TimeProgress(*message.progress, UNKNOWN if message.read_ms is None else message.read_ms)
     offsets = {(topic, at): offset for topic, at, offset in message.offsets}
     return ProgressReport.of(message.input, message.partitions, {message.partition: time}, {message.partition: offsets})
+
+
+_cached_message = lru_cache(1024)(_message)

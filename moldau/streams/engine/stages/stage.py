@@ -34,7 +34,7 @@ class Stage(ABC):
 
     @abstractmethod
     def feed(self, owners: Owners, records: RecordColumns) -> None:
-        """Take records of the stage's topic. Only a source gets records of several partitions at once."""
+        """Take records of the stage's topic. A `JoinTableStage` and a `MergeStage` get one partition at a time."""
 
     @abstractmethod
     def commit(self, now_ms: int) -> None:

@@ -21,7 +21,7 @@ from moldau.streams.columnar.binary import Flags, nulls, numbered, taken
 from moldau.streams.columnar.records import Numbers
 from moldau.streams.dsl.join_results import LEFT, LEFT_ONLY, OUTER_SIDES
 from moldau.streams.state.keyed_store import KeyedStore
-from moldau.streams.state.row_index import UNLIMITED, Changes, RowIndex
+from moldau.streams.state.row_index import UNLIMITED, Changes, RowIndex, page_owner
 
 # Decides which pairs match. It gets the indexes of changed rows, and a row of the other side for each of them.
 Condition = Callable[[Numbers, pl.Series], Flags]
@@ -147,3 +147,8 @@ def summed(counts: Numbers, *columns: pl.Series) -> tuple[Numbers, Numbers]:
     sums = np.zeros(len(firsts), np.int64)
     np.add.at(sums, numbers, counts)
     return firsts[sums != 0], sums[sums != 0]
+
+
+def join_key_of(key: bytes) -> bytes | None:
+    """Return the join key to which a store entry belongs, or None if it is not a page of a `ChangingJoin`."""
+    return page_owner(key) if key[0] in b"ABCD" else None

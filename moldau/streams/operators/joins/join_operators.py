@@ -5,7 +5,7 @@ Input that is not processed yet waits in the `RowQueue`s "0" and "1". Rows witho
 
 from __future__ import annotations
 
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from functools import partial
 from itertools import repeat
 
@@ -20,16 +20,18 @@ from moldau.streams.dsl.current_joins import CurrentJoinNode
 from moldau.streams.dsl.join_results import LEFT, RIGHT, PairCondition
 from moldau.streams.dsl.tables import Match, MatchNode
 from moldau.streams.execution.error_handling import EXPIRED, reported_row
+from moldau.streams.execution.input_rows import Sender
 from moldau.streams.execution.operator import (
     CANONICAL,
     GROUP_KEY,
     VALUE,
     InputProgress,
     OperatorContext,
-    Sender,
+    PartitionOperator,
     optional_values,
 )
-from moldau.streams.operators.joins.changing_rows import ChangingJoin, Joined, summed
+from moldau.streams.execution.step_kind import Combination, Traces, Traits, ValueForm, table_traits
+from moldau.streams.operators.joins.changing_rows import ChangingJoin, Joined, join_key_of, summed
 from moldau.streams.operators.joins.old_state import Migration
 from moldau.streams.operators.joins.pairs import PairTest
 from moldau.streams.operators.joins.stored_values import Results, change_frame
@@ -37,8 +39,10 @@ from moldau.streams.state.row_index import FEW_ROWS, UNLIMITED, Changes
 from moldau.streams.state.row_queue import RowQueue
 from moldau.streams.state.time_progress import TimeProgress
 
+_COMBINATION = Combination(join_key_of, works_in_pieces=True)
 
-class _JoinOperator(ABC):
+
+class _JoinOperator(PartitionOperator):
     """Queues the changes of both sides, and applies as many of them as a commit has time for."""
 
     def __init__(self, context: OperatorContext, how: str, where: PairCondition | None, most: int) -> None:
@@ -83,6 +87,12 @@ class _JoinOperator(ABC):
 
 class CurrentJoin(_JoinOperator):
     """Keeps the join of two changing sets of rows up to date. A row is identified by its value."""
+
+    @staticmethod
+    def traits(_node: CurrentJoinNode) -> Traits:
+        return table_traits(
+            _COMBINATION, has_event_time=False, is_packed=True, value_form=ValueForm.CANONICAL, traces=Traces.BY_KEY
+        )
 
     def __init__(self, node: CurrentJoinNode, context: OperatorContext) -> None:
         super().__init__(context, node.how, node.where, UNLIMITED)
@@ -134,6 +144,12 @@ class MatchFinder(_JoinOperator):
     left key and foreign key, so the earlier one is not retracted. A match travels as the packed list [foreign key,
     right row], or as JSON if it is large.
     """
+
+    @staticmethod
+    def traits(_node: MatchNode) -> Traits:
+        return table_traits(
+            _COMBINATION, has_event_time=False, is_packed=True, value_form=ValueForm.ANY_JSON, joins_record_keys=True
+        )
 
     def __init__(self, _node: MatchNode, context: OperatorContext) -> None:
         super().__init__(context, "left", None, most=1)

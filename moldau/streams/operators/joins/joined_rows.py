@@ -21,7 +21,8 @@ from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.table_lookups import JoinedRowsNode
 from moldau.streams.dsl.topology import InputNode, Step
 from moldau.streams.execution.error_handling import EXPIRED
-from moldau.streams.execution.operator import VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.input_rows import Sender
+from moldau.streams.execution.operator import VALUE, InputProgress, OperatorContext, PartitionOperator
 from moldau.streams.state.keyed_store import key_prefix, time_key
 from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
@@ -48,7 +49,7 @@ class RetractionMarker:
         return results.with_columns(pl.Series(LEFT, list(map(self._serde.encode, left_values)), pl.Binary))
 
 
-class JoinedRows:
+class JoinedRows(PartitionOperator):
     """Remembers join results, and makes each retraction carry the result that was originally emitted."""
 
     def __init__(self, node: JoinedRowsNode, context: OperatorContext) -> None:

@@ -39,10 +39,12 @@ from moldau.streams.columnar.frames import constant_column, frame_of, stacked, t
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.records import Numbers, ValueSpans
 from moldau.streams.dsl.join_results import LEFT, RIGHT
-from moldau.streams.dsl.tables import Match, TableJoinNode
+from moldau.streams.dsl.tables import ForeignKeyJoinNode, Match, TableJoinNode
 from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.execution.error_handling import RECORD_ERRORS
-from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.execution.input_rows import Sender
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext
+from moldau.streams.execution.step_kind import Combination, Traces, Traits, ValueForm, table_traits
 from moldau.streams.execution.table_queries import StoredTable
 from moldau.streams.operators.joins.joined_entry import USUAL_LENGTH, JoinedEntry, Shown
 from moldau.streams.operators.joins.old_state import joined_entry
@@ -112,6 +114,17 @@ class JoinedTable(StoredTable):
     In a join by foreign key, `MatchFinder` sends the right rows, which may arrive in any order. After its foreign key
     changes, a left row keeps its previous result until the new match arrives.
     """
+
+    @staticmethod
+    def traits(node: TableJoinNode) -> Traits:
+        return table_traits(
+            Combination(bytes),
+            has_event_time=False,
+            is_packed=True,
+            value_form=ValueForm.ANY_JSON,
+            joins_record_keys=not isinstance(node, ForeignKeyJoinNode),
+            traces=Traces.BY_KEY,
+        )
 
     def __init__(self, node: TableJoinNode, context: OperatorContext) -> None:
         super().__init__(context)

@@ -12,17 +12,18 @@ import polars as pl
 from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, STREAM_TIME, TIME, ChangeKind
 from moldau.streams.columnar.encoded_rows import EncodedRows, Rows, joined_values
 from moldau.streams.columnar.frames import constant_column, drop_columns, frame_of, set_columns, take_columns
+from moldau.streams.columnar.owners import TASK
 from moldau.streams.columnar.records import Numbers
 from moldau.streams.dsl.join_results import LEFT, RIGHT
 from moldau.streams.dsl.values.schema import ValueType
-from moldau.streams.execution.operator import GROUP_KEY, VALUE, OperatorContext
+from moldau.streams.execution.operator import GROUP_KEY, VALUE, StepContext
 from moldau.streams.operators.joins.changing_rows import Joined, summed
 
 Sides = tuple[ValueType, ValueType]
 
 BATCH_ROWS = 1 << 15
 _SCHEMA: dict[str, Any] = dict.fromkeys(("left", "right", KEY), pl.Binary)
-_SCHEMA |= {TIME: pl.Int64, STREAM_TIME: pl.Int64, HEADERS: pl.Binary, "count": pl.Int64}
+_SCHEMA |= {TIME: pl.Int64, STREAM_TIME: pl.Int64, HEADERS: pl.Binary, TASK: pl.Int64, "count": pl.Int64}
 
 
 def digest(value: bytes) -> bytes:
@@ -41,13 +42,14 @@ class Result(NamedTuple):
     key: bytes | None
     time: int
     stream_time: int
-    headers: bytes | None = None
+    headers: bytes | None
+    partition: int
 
 
 class JoinOutput:
     """Emits the results of a join, given the encoded rows of both sides. A missing side is null."""
 
-    def __init__(self, context: OperatorContext, combine: Callable[[Any, Any], Any], sides: Sides) -> None:
+    def __init__(self, context: StepContext, combine: Callable[[Any, Any], Any], sides: Sides) -> None:
         self.sides = [EncodedRows(context.plan.what.name, side) for side in sides]
         self._context = context
         self._types = sides
@@ -83,7 +85,8 @@ class JoinOutput:
                 if not isinstance(value, TypeError):
                     kept.append(at)
                 elif kinds[at] > 0:
-                    self._context.fail(LEFT, {GROUP_KEY: frame[KEY][at], VALUE: lefts[at]}, value)
+                    task = {TASK: frame[TASK][at]} if TASK in frame.columns else {}
+                    self._context.fail(LEFT, {GROUP_KEY: frame[KEY][at], VALUE: lefts[at], **task}, value)
                     if at and kinds[at - 1] == ChangeKind.UPDATE_BEFORE:
                         kinds[at - 1] = int(ChangeKind.DELETE)
             frame = set_columns(frame, [pl.Series(CHANGE, kinds, pl.Int8)])
@@ -93,7 +96,7 @@ class JoinOutput:
 class Results:
     """Collects changes, so that a result and its retraction cancel each other. Retractions are emitted first."""
 
-    def __init__(self, context: OperatorContext, combine: Callable[[Any, Any], Any]) -> None:
+    def __init__(self, context: StepContext, combine: Callable[[Any, Any], Any]) -> None:
         inputs = context.plan.inputs
         self.output = JoinOutput(context, combine, (inputs[LEFT].step.value, inputs[RIGHT].step.value))
         self._single: list[tuple[Any, ...]] = []
@@ -117,7 +120,8 @@ class Results:
         parts = self._parts
         self._parts = []
         if self._single:
-            frame = pl.DataFrame(dict(zip(_SCHEMA, zip(*self._single, strict=True), strict=True)), _SCHEMA)
+            listed = zip(_SCHEMA.items(), zip(*self._single, strict=True), strict=True)
+            frame = frame_of([pl.Series(name, values, dtype) for (name, dtype), values in listed])
             self._single = []
             if frame[HEADERS].null_count() == frame.height:
                 frame = drop_columns(frame, HEADERS)

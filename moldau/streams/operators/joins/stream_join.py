@@ -1,62 +1,54 @@
 """Joins two streams. Each commit's records are looked up in the stored rows of the other side, and then stored.
 
-A record is stored for as long as a partner (a matching record of the other side) can arrive without being late. If an
-input is idle, event time advances without it, and may advance too far. Records are then kept longer, within the limits
-`revise_for` and `revise_bytes`. If later steps read only simple fields, only these fields are stored.
-
-    "s"        a `StreamJoinState` in msgpack
-    "0", "1"   the rows of the left and of the right side, by their key's code
-    "2", "3"   outer joins: rows without a partner so far, by the time at which they close
-    "4", "5"   outer joins: rows that were emitted without a partner and may have to be retracted, by their key's code
-               semi joins: the left rows that have no partner
-
-Each numbered prefix belongs to a `SortedRows`, which sorts rows by an integer "code". An integer key is its own code,
-so that keys that grow with time stay together. The code of any other key is its hash. Results that cannot be emitted
-within a commit's time limit wait in a `RowQueue`.
+`join_partition` describes the store, and `state/partitioned_rows.py` how a row's SEQUENCE names its partition.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
-from itertools import repeat
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import count, repeat
 from operator import gt, lt
 from typing import Any
 
-import msgspec
 import numpy as np
 import polars as pl
 
-from moldau.core.base.decoding import prepared
 from moldau.streams.aggregation.partial.partial_aggregates import OFFSET, PARTITION
 from moldau.streams.columnar.batch import CHANGE, KEY, STREAM_TIME, TIME, ChangeKind, concat_rows, internal_columns
 from moldau.streams.columnar.frames import drop_columns, select_columns, take_columns, take_rows
 from moldau.streams.columnar.grouping import sort_order
 from moldau.streams.columnar.keys import integer_keys, partitions_of
+from moldau.streams.columnar.owners import TASK, task_column, values_by_owner, with_tasks
 from moldau.streams.columnar.polars_expressions import DTYPES
 from moldau.streams.dsl.join_results import LEFT, LEFT_ONLY, RIGHT
 from moldau.streams.dsl.stream_joins import FOREVER, StreamJoinNode
-from moldau.streams.errors import StateMismatch
-from moldau.streams.execution.error_handling import EXPIRED, LATE, reported_row
+from moldau.streams.execution.error_handling import EXPIRED, reported_row
+from moldau.streams.execution.input_rows import InputRows
 from moldau.streams.execution.operator import (
     GROUP_KEY,
     TOPIC,
     VALUE,
     InputProgress,
+    Operator,
     OperatorContext,
-    Sender,
+    StepContext,
     optional_values,
+    without_late,
 )
+from moldau.streams.execution.step_kind import Traits
+from moldau.streams.operators.joins.join_partition import JoinPartition
 from moldau.streams.operators.joins.pairs import PairTest
-from moldau.streams.state.row_queue import RowQueue
-from moldau.streams.state.sorted_rows import CODE, SEQUENCE, ChunkCache, Numbers, SortedRows, in_order, row_order
+from moldau.streams.state.partitioned_rows import SEQUENCE_BITS, SEQUENCE_MASK, PartitionedRows
+from moldau.streams.state.row_queue import peek_queues
+from moldau.streams.state.sorted_rows import CODE, SEQUENCE, Numbers, in_order, row_order
 from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
-_STATE_KEY = b"s"
 _PLACES = (TOPIC, PARTITION, OFFSET)
 _KEY_CODE = "\0key_code"  # keeps the join key's sort value while the rows are sorted by closing time
 _VALUES = ("\0left", "\0right")
 _ORDER = ("\0later", "\0earlier")  # the sequence numbers of a result's two input rows
-_OWN = {GROUP_KEY, KEY, TIME, STREAM_TIME, CHANGE, CODE, SEQUENCE, VALUE, *_PLACES}
+_OWN = {GROUP_KEY, KEY, TIME, STREAM_TIME, CHANGE, CODE, SEQUENCE, VALUE, TASK, *_PLACES}
 _QUEUED_ROWS = 1 << 14
 _SIDES = (LEFT, RIGHT)
 # With at least this many rows, the search for partners covers the join's time interval in growing slices.
@@ -72,58 +64,70 @@ def every_pair(_own: int, _partner: int) -> bool:
     return True
 
 
-class StreamJoinState(msgspec.Struct):
-    sequence: int = 0
-    final: int = UNKNOWN  # the watermark up to which unmatched results are final
-    evicted: list[int] = msgspec.field(default_factory=lambda: [UNKNOWN, UNKNOWN])  # latest evicted time, by side
-    columns: list[dict[str, str]] = msgspec.field(default_factory=lambda: [{}, {}])  # stored column types, by side
-
-
-class StreamJoinOperator:
+class StreamJoinOperator(Operator[JoinPartition]):
     """Joins the records of two streams that have equal keys and are close in time."""
 
-    def __init__(self, node: StreamJoinNode, context: OperatorContext) -> None:
-        """Set up the state of a join of two streams, which pairs records with equal keys and nearby times."""
+    def __init__(self, node: StreamJoinNode, context: StepContext) -> None:
+        """Set up a join of two streams, which pairs records with equal keys and nearby times."""
+        super().__init__(node, context)
         self._node = node
         self._bound = node.bound
-        self._context = context
         self._test = None if node.where is None else PairTest(node.where)
         self._has_pairs = node.how not in LEFT_ONLY
-        cache = ChunkCache()
-        stores = [SortedRows(context.store, b"%d" % number, cache) for number in range(6)]
-        self._rows = stores[:2]
-        self._waiting = stores[2:4]
-        self._unmatched = stores[4:]
-        self._output = RowQueue(context.store, b"")
-        self._kept = context.store.get(_STATE_KEY) or msgspec.msgpack.encode(StreamJoinState())
-        self._state = msgspec.msgpack.decode(self._kept, type=prepared(StreamJoinState))
         self._fields = [node.stored_fields(side) for side in _SIDES]
         self._columns = [{VALUE: "whole values"} if typed is None else typed for typed in self._typed_fields()]
-        self._check_columns()
         # Whether every unmatched result may have to be retracted later. If false, an unmatched result can be retracted
         # only if it was emitted because an input was idle.
         self._always_revises = node.is_eager or any(side.is_updating for side in node.sides)
         self._keeps_stream_time = node.is_eager and not node.is_updating and node.time_side is None
-        self._new: tuple[list[pl.DataFrame], list[pl.DataFrame]] = ([], [])
         self._candidates: tuple[list[pl.DataFrame], list[pl.DataFrame]] = ([], [])  # possibly unmatched rows, by side
         self._retracted: list[pl.DataFrame] = []
         self._results: list[pl.DataFrame] = []
+        self._select([])
 
-    def add(self, sender: Sender, frame: pl.DataFrame) -> None:
-        """Buffer records for one side of the join, numbered in their order of arrival."""
-        first = self._state.sequence
-        self._state.sequence += frame.height
-        if sender.input == RIGHT and (causes := self._context.clock.causes):
-            causes.note(self._context.plan.step, frame, self._row_ids(range(first, self._state.sequence)), repeat(0))
-        self._new[sender.input].append(frame.hstack([pl.Series(SEQUENCE, np.arange(first, self._state.sequence))]))
+    @staticmethod
+    def traits(_node: StreamJoinNode) -> Traits:
+        return Traits(sender_inputs=(), needs_result_offsets=False)
 
-    def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
-        with self._rows[LEFT].buffered(), self._rows[RIGHT].buffered():
-            return self._advance(progress.combined, now_ms)
+    def open(self, context: OperatorContext) -> JoinPartition:
+        return JoinPartition(self._node, context, self._columns)
 
-    def _advance(self, time: TimeProgress, now_ms: int) -> TimeProgress:
-        """Join the buffered records, emit the results, and evict old rows. Return the output's time progress."""
-        new = [self._accepted(side) for side in _SIDES]
+    def closing_time(self, time: int) -> int:
+        waiting = (side for side in _SIDES if self._is_outer(side) and not self._node.is_eager)
+        return max((int(self._bound.closing(side, time - 1)) + 1 for side in waiting), default=UNKNOWN)
+
+    def advance(
+        self, states: Mapping[int, JoinPartition], inputs: Sequence[InputRows], progress: InputProgress, now_ms: int
+    ) -> list[TimeProgress]:
+        """Join the new records, emit the results, and evict old rows. Return the outputs' time progress."""
+        time = progress.combined
+        self._select(list(states.values()))
+        self._join(inputs, time)
+        self._queue_results()
+        self._context.in_pieces(self._emit)
+        self._select([])
+        awaited = [self._is_awaited(side) for side in _SIDES]
+        output = time._replace(shown=self._output_time(time.shown), closing=self._output_time(time.closing))
+        results = []
+        for state in states.values():
+            if self._bound.grace_ms != FOREVER:
+                state.evict(time, now_ms, awaited)
+            state.save()
+            is_held = time.idle and self._holds_results(state, time.closing)
+            results.append(state.output.limited(output._replace(idle=False) if is_held else output))
+        return results
+
+    def _select(self, states: Sequence[JoinPartition]) -> None:
+        """Make the other methods work on these partitions."""
+        self._states = states
+        self._rows = [PartitionedRows([state.rows[side] for state in states]) for side in _SIDES]
+        self._waiting = [PartitionedRows([state.waiting[side] for state in states]) for side in _SIDES]
+        self._unmatched = [PartitionedRows([state.unmatched[side] for state in states]) for side in _SIDES]
+
+    def _join(self, inputs: Sequence[InputRows], time: TimeProgress) -> None:
+        """Store the new records, and collect the results."""
+        numbered = [(rows.input, self._numbered(rows)) for rows in inputs]
+        new = [self._accepted(side, [frame for at, frame in numbered if at == side]) for side in _SIDES]
         for side, frame in enumerate(new):
             if frame is not None and CHANGE in frame.columns:
                 new[side] = self._retract(side, frame)
@@ -135,42 +139,44 @@ class StreamJoinOperator:
         for side in _SIDES:
             if self._is_outer(side):
                 self._close(side, time)
-        self._queue_results()
-        self._context.in_pieces(self._emit)
-        self._output.save()
-        if self._bound.grace_ms != FOREVER:
-            self._evict(time, now_ms)
-        if self._state.sequence:
-            self._state.columns = self._columns
-            if (stored := msgspec.msgpack.encode(self._state)) != self._kept:
-                self._kept = stored
-                self._context.store.put(_STATE_KEY, stored)
-        time = time._replace(idle=time.idle and not self._holds_results(time.closing))
-        time = time._replace(shown=self._output_time(time.shown), closing=self._output_time(time.closing))
-        return self._output.limited(time)
 
     # Input.
 
-    def _accepted(self, side: int) -> pl.DataFrame | None:
-        """Take a side's buffered records, drop the late and expired ones, and add each key's integer sort value.
+    def _numbered(self, rows: InputRows) -> pl.DataFrame:
+        """Return input rows with the columns TASK and SEQUENCE. Each partition numbers them in the order of arrival."""
+        size = rows.frame.height
+        positions = {state.partition: position for position, state in enumerate(self._states)}
+        counts = {rows.owners: size} if isinstance(rows.owners, int) else Counter(rows.owners.tolist())
+        firsts = {}
+        for partition, added in counts.items():
+            counters = self._states[positions[partition]].counters
+            firsts[partition] = counters.sequence | positions[partition] << SEQUENCE_BITS
+            counters.sequence += added
+        if isinstance(rows.owners, int):
+            sequences = np.arange(firsts[rows.owners], firsts[rows.owners] + size)
+        else:
+            numbers = {partition: count(first) for partition, first in firsts.items()}
+            sequences = np.array([next(numbers[partition]) for partition in rows.owners.tolist()])
+        if rows.input == RIGHT and (causes := self._context.clock.causes):
+            causes.note(self._context.plan.step, rows.frame, self._row_ids(sequences.tolist()), repeat(0))
+        return rows.frame.hstack([task_column(rows.owners, size), pl.Series(SEQUENCE, sequences)])
+
+    def _accepted(self, side: int, frames: list[pl.DataFrame]) -> pl.DataFrame | None:
+        """Take a side's new records, drop the late and expired ones, and add each key's integer sort value.
 
         Records without a join key are not returned, but queued as unmatched results.
         """
-        if not self._new[side]:
+        if not frames:
             return None
-        frame = concat_rows(self._new[side])
-        self._new[side].clear()
+        frame = concat_rows(frames)
         times = frame[TIME].to_numpy()
         deadlines = self._bound.deadline(times)
-        is_late = frame[STREAM_TIME].to_numpy() > deadlines
-        is_expired = self._bound.earliest(side, times) <= self._state.evicted[1 - side]
+        evicted = values_by_owner({state.partition: state.counters.evicted[1 - side] for state in self._states}, frame)
+        is_expired = self._bound.earliest(side, times) <= evicted
         if self._node.is_updating and not self._always_revises:
-            is_expired |= deadlines < self._state.final
-        if is_late.any() or is_expired.any():
-            for reason, is_dropped in ((LATE, is_late), (EXPIRED, is_expired & ~is_late)):
-                if is_dropped.any():
-                    self._context.drop(reason, frame.filter(is_dropped).drop(SEQUENCE))
-            frame = frame.filter(~(is_late | is_expired))
+            finals = values_by_owner({state.partition: state.counters.final for state in self._states}, frame)
+            is_expired |= deadlines < finals
+        frame = without_late(self._context, frame, frame[STREAM_TIME].to_numpy() > deadlines, is_expired)
         if frame[GROUP_KEY].null_count():
             self._pass_without_key(side, frame.filter(pl.col(GROUP_KEY).is_null()))
             frame = frame.drop_nulls(GROUP_KEY)
@@ -251,7 +257,7 @@ class StreamJoinOperator:
         self,
         side: int,
         frame: pl.DataFrame,
-        rows: SortedRows,
+        rows: PartitionedRows,
         reports: PairFilter | None = None,
         between: TimeRange | None = None,
     ) -> tuple[Numbers, pl.DataFrame] | None:
@@ -275,20 +281,21 @@ class StreamJoinOperator:
             if reports and isinstance(outcome, BaseException):
                 record = frame[int(indexes[pair])]
                 if reports(record[SEQUENCE][0], partners[SEQUENCE][pair]):
-                    row = {GROUP_KEY: self._keys(record)[0], **reported_row(record)}
+                    partition = self._partition_of(record[SEQUENCE][0])
+                    row = {GROUP_KEY: self._keys(record)[0], TASK: partition, **reported_row(record)}
                     self._context.fail(side, row, outcome)  # type: ignore[arg-type]
         is_match = np.array([outcome is True for outcome in outcomes])
         return (indexes[is_match], partners.filter(is_match)) if is_match.any() else None
 
     def _near(
-        self, side: int, frame: pl.DataFrame, rows: SortedRows, between: TimeRange | None
+        self, side: int, frame: pl.DataFrame, rows: PartitionedRows, between: TimeRange | None
     ) -> tuple[Numbers, pl.DataFrame] | None:
         """Find the stored rows that match by key and time. Return indexes into `frame` and the rows, or None."""
-        if not rows.chunks:
+        if not rows:
             return None
         times = frame[TIME].to_numpy()
         between = between or (self._bound.earliest(side, times), self._bound.latest(side, times))
-        matches = rows.find(frame[CODE].to_numpy(), *between)
+        matches = rows.find(frame[SEQUENCE].to_numpy(), frame[CODE].to_numpy(), *between)
         if matches is None or self._node.has_int_key:
             return matches
         at, partners = matches
@@ -306,8 +313,9 @@ class StreamJoinOperator:
         added = frame.filter(~is_retraction)
         if not retractions.height:
             return added
-        codes = np.unique(retractions[CODE].to_numpy())
-        stored = self._rows[side].find(codes, np.full(len(codes), UNKNOWN), np.full(len(codes), -UNKNOWN))
+        codes, firsts = np.unique(retractions[CODE].to_numpy(), return_index=True)  # A code has only one partition.
+        always = np.full(len(codes), UNKNOWN), np.full(len(codes), -UNKNOWN)
+        stored = self._rows[side].find(retractions[SEQUENCE].to_numpy()[firsts], codes, *always)
         known = added if stored is None else pl.concat([stored[1], self._stored(side, added)], how="diagonal")
         sequences = np.fromiter(self._originals(side, retractions, known), np.int64, retractions.height)
         if (sequences < 0).any():
@@ -379,7 +387,8 @@ class StreamJoinOperator:
                 taken.append(rows.filter(pl.col(CODE) < time.closing))
                 waiting.add(in_order(rows.filter(pl.col(CODE) >= time.closing)))
             due = [frame.drop(CODE).rename({_KEY_CODE: CODE}) for frame in taken if frame.height]
-            self._state.final = time.shown
+            for state in self._states:
+                state.counters.final = time.shown
         if not due:
             return
         rows = in_order(pl.concat(due, how="diagonal"))
@@ -417,7 +426,10 @@ class StreamJoinOperator:
         return causes.attach_partners(self._context.plan.step, results, self._row_ids(right[SEQUENCE]))
 
     def _row_ids(self, sequences: Iterable[int]) -> Iterable[tuple[int, int]]:
-        return zip(repeat(self._context.partition), sequences)
+        return ((self._partition_of(sequence), sequence & SEQUENCE_MASK) for sequence in sequences)
+
+    def _partition_of(self, sequence: int) -> int:
+        return self._states[sequence >> SEQUENCE_BITS].partition
 
     def _alone(self, side: int, rows: pl.DataFrame) -> pl.DataFrame:
         """Build the results for rows without a partner, with nulls for the other side."""
@@ -451,17 +463,23 @@ class StreamJoinOperator:
         self._results = []
         if not frames:
             return
-        frame = concat_rows(frames)
+        frame = concat_rows([frame for frame, _ in frames])
         if not self._keeps_stream_time:
             frame = frame.hstack([frame[TIME].alias(STREAM_TIME)])
-        for rows in frame.iter_slices(_QUEUED_ROWS):
-            self._output.append(rows)
+        positions = np.concatenate([positions for _, positions in frames]) if len(self._states) > 1 else 0
+        for position, _, rows in InputRows(LEFT, frame, positions, 0).ranges() if frame.height else ():
+            for start in range(0, len(rows.times), _QUEUED_ROWS):
+                piece = rows.after(start)
+                self._states[position].output.append_range(piece.head(min(len(piece.times), _QUEUED_ROWS)))
 
     def _emit(self, most: int) -> int:
         """Emit up to `most` queued results, and return their number."""
-        if not len(self._output):
+        queues = {state.partition: state.output for state in self._states if state.output}
+        if not (peeked := peek_queues(((at, queue, len(queue)) for at, queue in queues.items()), most)):
             return 0
-        frame = self._output.take(most)
+        for partition, start, stop in peeked[1]:
+            queues[partition].consume(stop - start)
+        frame = with_tasks(*peeked)
         if None in self._fields:
             self._emit_values(frame)
         else:
@@ -485,7 +503,7 @@ class StreamJoinOperator:
                 failed.append(at)
         if failed:
             frame = frame.filter(~np.isin(np.arange(frame.height), failed))
-        self._context.emit(frame.drop(_VALUES), values)
+        self._context.emit(drop_columns(frame, *_VALUES), values)
 
     def _output_time(self, time: int) -> int:
         """Return a lower bound for the stream time of all later results, given that the input has reached `time`."""
@@ -495,7 +513,7 @@ class StreamJoinOperator:
         stamping = [side for side in _SIDES if self._is_outer(side) or side == self._node.time_side]
         return min([first, *(int(self._bound.earliest(1 - side, first)) for side in stamping)])
 
-    def _holds_results(self, closing: int) -> bool:
+    def _holds_results(self, state: JoinPartition, closing: int) -> bool:
         """Return whether a stored row may still produce a result with its own, older timestamp.
 
         In that case later steps must wait for this join, even if it is idle.
@@ -503,7 +521,7 @@ class StreamJoinOperator:
         side = self._node.time_side if self._has_pairs else LEFT
         if side is None or self._bound.grace_ms == FOREVER:
             return False
-        return any(self._bound.closing(side, chunk.last_time) >= closing for chunk in self._rows[side].chunks.values())
+        return any(self._bound.closing(side, chunk.last_time) >= closing for chunk in state.rows[side].chunks.values())
 
     def _is_awaited(self, side: int) -> bool:
         """Return whether rows of `side` must be kept until the other side's rows stop waiting for a match.
@@ -515,57 +533,17 @@ class StreamJoinOperator:
     def _is_outer(self, side: int) -> bool:
         return self._node.sides[side].is_outer
 
-    # State.
-
-    def _evict(self, time: TimeProgress, now_ms: int) -> None:
-        """Delete the chunks of stored rows that no future record can match.
-
-        A chunk may look expired only because event time advanced while an input was idle. That input may still send a
-        match, so the chunk is kept until the age or size limit is exceeded.
-        """
-        closed = []
-        for side, rows in enumerate(self._rows):
-            is_awaited = self._is_awaited(side)
-            for number, info in list(rows.chunks.items()):
-                needed = self._bound.latest(side, info.last_time)
-                needed = self._bound.closing(1 - side, needed) if is_awaited else self._bound.deadline(needed)
-                if needed < time.shown:
-                    self._drop(side, number)
-                elif needed < time.closing:
-                    closed.append((info.last_time, side, number, info.size, rows.closed_since(number, now_ms)))
-                elif info.closed_ms:
-                    rows.closed_since(number, None)
-        size = 0
-        for _, side, number, chunk_bytes, since_ms in sorted(closed, reverse=True):
-            size += chunk_bytes
-            if size > self._node.revise_bytes or now_ms - since_ms >= self._node.revise_ms:
-                self._drop(side, number)
-        for rows, evicted in zip(self._unmatched, self._state.evicted, strict=True):
-            for number in [number for number, info in rows.chunks.items() if info.last_time <= evicted]:
-                rows.drop(number)
-
-    def _drop(self, side: int, number: int) -> None:
-        """Delete one chunk of a side's stored rows, and remember the latest evicted time."""
-        self._state.evicted[side] = max(self._state.evicted[side], self._rows[side].chunks[number].last_time)
-        self._rows[side].drop(number)
-
     def _typed_fields(self) -> Iterator[dict[str, str] | None]:
         """Yield the type of each stored field for each side, or None if the side stores whole values."""
         for side, fields in zip(self._node.sides, self._fields, strict=True):
             yield None if fields is None else {name: side.value.schema[name].value for name in fields}
 
-    def _check_columns(self) -> None:
-        """Raise StateMismatch if the stored rows lack a field that the program now needs."""
-        for side, stored, rows in zip(_SIDES, self._state.columns, self._rows, strict=True):
-            needed = self._columns[side].items()
-            lacking = [kind if name == VALUE else name for name, kind in needed if stored.get(name) != kind]
-            if lacking and (rows.chunks or len(self._output)):
-                which = "left" if side == LEFT else "right"
-                raise StateMismatch(self._node.name, f"the stored rows of its {which} side lack {', '.join(lacking)}")
 
-
-def _in_arrival_order(results: pl.DataFrame) -> pl.DataFrame:
-    return take_rows(drop_columns(results, *_ORDER), sort_order(*(results[name].to_numpy() for name in _ORDER)))
+def _in_arrival_order(results: pl.DataFrame) -> tuple[pl.DataFrame, Numbers]:
+    """Sort results by their partition and by the arrival of their rows. Also return the position of each partition."""
+    later, earlier = (results[name].to_numpy() for name in _ORDER)
+    order = sort_order(later, earlier)
+    return take_rows(drop_columns(results, *_ORDER), order), later[order] >> SEQUENCE_BITS
 
 
 def _passed_on(frame: pl.DataFrame) -> list[str]:

@@ -21,7 +21,6 @@ from moldau.streams.columnar.frames import set_columns, take_rows
 from moldau.streams.columnar.grouping import first_rows
 from moldau.streams.columnar.keys import canonical_column
 from moldau.streams.dsl.over.step import OverNode
-from moldau.streams.dsl.topology import TopologyNode
 from moldau.streams.dsl.values.expressions import FieldExpr, fields_of
 from moldau.streams.execution.error_handling import RECORD_ERRORS
 from moldau.streams.state.time_progress import TimeProgress
@@ -137,14 +136,14 @@ def _is_constant(column: pl.Series) -> bool:
     return column.dtype == pl.Int64 and not column.null_count() and column.min() == column.max()
 
 
-def candidate_filter_of(node: TopologyNode, *, of_results: bool) -> CandidateFilter | None:
+def candidate_filter_of(node: OverNode, *, of_results: bool) -> CandidateFilter | None:
     """Return a filter for the input of a top-N step, or None if filtering would be unsafe.
 
     The filter drops rows outside the top N.
 
     `of_results` says whether the input consists of window results rather than stream records.
     """
-    if not isinstance(node, OverNode) or node.limit is None or not node.order or node.takes_retractions != of_results:
+    if node.limit is None or not node.order or node.takes_retractions != of_results:
         return None
     # Allow only plain fields. With a computed expression, one of the top N records could still fail in a later step.
     # The next best record should then take its place, but would already have been dropped.

@@ -15,7 +15,7 @@ Besides the keys of `RowQueue` and `RowTimelines`, a store has this key:
 from __future__ import annotations
 
 import logging
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
@@ -27,7 +27,8 @@ from moldau.streams.columnar.batch import CHANGE, KEY, TIME, ChangeKind
 from moldau.streams.columnar.frames import cells
 from moldau.streams.dsl.row_metadata import stored_metadata
 from moldau.streams.dsl.row_versions import MICROS_PER_MS, Backdating, VersionsNode
-from moldau.streams.execution.operator import VALUE, InputProgress, OperatorContext, Sender, optional_values
+from moldau.streams.execution.input_rows import Sender
+from moldau.streams.execution.operator import VALUE, InputProgress, OperatorContext, PartitionOperator, optional_values
 from moldau.streams.state.formats.metadata_format import metadata_columns, plain_value, with_metadata
 from moldau.streams.state.row_queue import RowQueue
 from moldau.streams.state.row_timelines import BEGINNING, FOREVER, RowTimelines, Span
@@ -138,7 +139,7 @@ class Horizon(msgspec.Struct, array_like=True):
     noted_ms: int = UNKNOWN
 
 
-class VersionsOperator(ABC):
+class VersionsOperator(PartitionOperator):
     """The base class of operators on row versions. It queues input, processes it in batches, and prunes history."""
 
     def __init__(self, node: VersionsNode, context: OperatorContext) -> None:

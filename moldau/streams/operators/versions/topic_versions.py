@@ -15,6 +15,7 @@ from moldau.streams.columnar.frames import cells
 from moldau.streams.dsl.row_versions import MICROS_PER_MS, Backdating, TopicVersionsNode
 from moldau.streams.dsl.values.timestamps import TimestampSource, event_microseconds, event_times
 from moldau.streams.execution.operator import GROUP_KEY, VALUE, OperatorContext
+from moldau.streams.execution.step_kind import Traits
 from moldau.streams.operators.versions.spans import ACTUAL, BACKDATED, VersionsOperator, decoded
 from moldau.streams.state.replaced_rows import Version
 from moldau.streams.state.row_timelines import BEGINNING, FOREVER, RowTimelines, differences
@@ -28,6 +29,10 @@ _LAST_TIME = 1 << 61
 
 
 class TopicVersions(VersionsOperator):
+    @staticmethod
+    def traits(node: TopicVersionsNode) -> Traits:
+        return Traits(is_relayed=node.is_relayed)
+
     def __init__(self, node: TopicVersionsNode, context: OperatorContext) -> None:
         """Set up the operator that reads a topic as a table with history: each record is a version of a row."""
         super().__init__(node, context)

@@ -50,7 +50,7 @@ class DirectRows:
         if isinstance(groups := self._groups, TablePartition):
             return dict(self._finished(groups, _found(groups, key))).get(key)
         with groups.store.view.lock:  # Read all entries of the group from the same commit.
-            row = cast(QueryableOperator, groups.operator).get(key, 0)
+            row = cast(QueryableOperator, groups.state).get(key, 0)
         if row is None:
             return None
         return dict(self._selected(timeless_rows([key], [row], self._view.table.value))).get(key)
@@ -60,7 +60,7 @@ class DirectRows:
         if isinstance(groups := self._groups, TablePartition):
             yield from self._finished(groups, groups.queried.slices(0))
             return
-        pairs = cast(QueryableOperator, groups.operator).rows(0)
+        pairs = cast(QueryableOperator, groups.state).rows(0)
         while page := list(islice(pairs, _PAGE_ROWS)):
             keys, values = zip(*page, strict=True)
             yield from self._selected(timeless_rows(keys, values, self._view.table.value))

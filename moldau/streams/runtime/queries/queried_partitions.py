@@ -8,7 +8,6 @@ is a plain aggregation (with fixed windows or without windows).
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from copy import copy
 from itertools import islice
 from typing import Any, Protocol, cast
 
@@ -17,26 +16,19 @@ import polars as pl
 
 from moldau.streams.aggregation.partial.partial_aggregates import ignore_failure
 from moldau.streams.aggregation.partial.table_partition import TablePartition
-from moldau.streams.aggregation.session_sliding.base import DynamicWindows
 from moldau.streams.columnar.keys import plain_key
 from moldau.streams.columnar.row_formats import row_format
 from moldau.streams.columnar.serde import key_of, to_json
-from moldau.streams.dsl.aggregate_kinds import Algorithm
 from moldau.streams.dsl.direct_views import DirectView
-from moldau.streams.dsl.plan import OperatorPlan
-from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.topology import REDUCED, WINDOW_END, WINDOW_START
 from moldau.streams.dsl.values.schema import FieldType, ValueType
-from moldau.streams.dsl.windowing import DynamicWindowNode
+from moldau.streams.dsl.windowing import aggregation_of
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.engine.operator_task import OperatorTask
-from moldau.streams.execution.table_queries import QueryableOperator
-from moldau.streams.operators.factory import create_operator
-from moldau.streams.operators.processor import ProcessOperator
+from moldau.streams.execution.table_queries import KeyWindows, QueryableOperator, QueryableStates, QueryableWindows
 from moldau.streams.operators.processor_context import key_decoder
 from moldau.streams.runtime.queries.direct_rows import DirectRows
-from moldau.streams.runtime.queries.queried_tables import KEY_COLUMN, QueriedTable, Row, RowQuery, Windowing
-from moldau.streams.state.keyed_store import KeyedStore
+from moldau.streams.runtime.queries.queried_tables import KEY_COLUMN, QueriedTable, Row, RowQuery
 
 _PAGE_ROWS = 10_000
 
@@ -68,11 +60,14 @@ def queried_partitions(engine: StreamEngine, table: QueriedTable) -> list[Querie
         _AggregatePartition(state) for (name, _), state in list(engine.tables.items()) if name == table.name
     ]
     for (name, _), task in list(engine.operators.items()):
-        if name == table.name and table.windowing is Windowing.DYNAMIC:
-            readers.append(_DynamicWindowPartition(task, table))
-        elif name == table.name:
-            kind = _ProcessorPartition if isinstance(task.operator, ProcessOperator) else _OperatorPartition
-            readers.append(kind(task, table))
+        if name != table.name:
+            continue
+        if isinstance(task.state, QueryableWindows):
+            readers.append(_DynamicWindowPartition(task, table, task.state.reader()))
+        elif isinstance(task.state, QueryableStates):
+            readers.append(_ProcessorPartition(task, table, task.state))
+        else:
+            readers.append(_OperatorPartition(task, table))
     if view := engine.plan.direct_views.get(table.name):
         states = (engine.tables | engine.operators).items()
         readers += [_DirectPartition(view, state, table) for (name, _), state in states if name == view.table.label]
@@ -133,11 +128,10 @@ def _readable(row: Row, kinds: Sequence[tuple[str, FieldType]]) -> Row:
     return row
 
 
-def _has_ranges_per_key(plan: OperatorPlan) -> bool:
-    """Return whether an operator stores several entries per key, so that a lookup needs a range scan."""
-    if isinstance(plan.what, StoredAggregationNode):
-        return any(column.traits.algorithm is Algorithm.COLLECT for column in plan.what.aggregation.aggregates.values())
-    return isinstance(plan.what, DynamicWindowNode)
+def _scans_for_key(task: OperatorTask) -> bool:
+    """Return whether a partition stores several entries per key, so that a lookup needs a range scan."""
+    state = task.state
+    return state.scans_for_key if isinstance(state, QueryableOperator) else isinstance(state, QueryableWindows)
 
 
 class _OperatorPartition:
@@ -150,19 +144,20 @@ class _OperatorPartition:
     def __init__(self, task: OperatorTask, table: QueriedTable) -> None:
         self.partition = task.partition
         self._task = task
+        self._scans_for_key = _scans_for_key(task)
         self._table = table
 
     def windows(self) -> list[int]:
-        return operator.windows() if isinstance(operator := self._task.operator, QueryableOperator) else []
+        return operator.windows() if isinstance(operator := self._task.state, QueryableOperator) else []
 
     def closed_before(self) -> int | None:
-        return operator.closed_before() if isinstance(operator := self._task.operator, QueryableOperator) else None
+        return operator.closed_before() if isinstance(operator := self._task.state, QueryableOperator) else None
 
     def pages(self, query: RowQuery, window: int) -> Iterator[list[Row]]:
         """Yield pages of the rows that match the query's key or key range."""
         table = self._table
         if query.key:
-            if _has_ranges_per_key(self._task.plan):
+            if self._scans_for_key:
                 self._task.store.view.prepare_ranges()
             with self._task.store.view.lock:  # read all entries of a row from the same commit
                 matches = self._of_key(table.record_key(query.key), query, window)
@@ -178,18 +173,18 @@ class _OperatorPartition:
             yield page
 
     def _of_key(self, key: bytes, _query: RowQuery, window: int) -> list[Row]:
-        row = cast(QueryableOperator, self._task.operator).get(key, window)
+        row = cast(QueryableOperator, self._task.state).get(key, window)
         return [] if row is None else [self._as_row(key, row)]
 
     def _between(self, start: bytes, stop: bytes | None, _query: RowQuery, window: int) -> Iterator[Row]:
-        rows = cast(QueryableOperator, self._task.operator).rows(window, start, stop)
+        rows = cast(QueryableOperator, self._task.state).rows(window, start, stop)
         return (self._as_row(key, row) for key, row in rows)
 
     def _as_row(self, key: bytes, row: Any) -> Row:
         """Convert a stored key and value to a dict for a query response."""
-        what = self._task.plan.what
+        aggregation = aggregation_of(self._task.plan.step)
         table = self._table
-        if isinstance(what, StoredAggregationNode) and what.aggregation.reduces:
+        if aggregation is not None and aggregation.reduces:
             plain = plain_key(key) if table.has_nulls else key
             group: Any = None if plain is None else key_decoder(table.keys)(plain)
             columns = zip(table.key_columns, group if len(table.keys) > 1 else [group], strict=True)
@@ -232,7 +227,7 @@ class _DirectPartition:
         """Yield pages of the rows that match the query's key or key range."""
         table = self._table
         if query.key:
-            if isinstance(self._groups, OperatorTask) and _has_ranges_per_key(self._groups.plan):
+            if isinstance(self._groups, OperatorTask) and _scans_for_key(self._groups):
                 self._groups.store.view.prepare_ranges()
             key = table.record_key(query.key)
             if (row := self._rows.get(key)) is not None:
@@ -244,32 +239,29 @@ class _DirectPartition:
 
 
 class _ProcessorPartition(_OperatorPartition):
-    def __init__(self, task: OperatorTask, table: QueriedTable) -> None:
+    def __init__(self, task: OperatorTask, table: QueriedTable, states: QueryableStates) -> None:
         """Prepare to query the committed per-key states in one partition of a user's processor."""
         super().__init__(task, table)
-        self._states = cast(ProcessOperator, task.operator).states.reading(_committed(task))
+        self._states = states
         self._decode_key = key_decoder(table.keys)
 
     def _of_key(self, key: bytes, _query: RowQuery, _window: int) -> list[Row]:
-        state = self._states.get(key)
+        state = self._states.state_of(key)
         return [] if state is None else [self._as_row(key, state)]
 
     def _between(self, start: bytes, stop: bytes | None, _query: RowQuery, _window: int) -> Iterator[Row]:
-        return (self._as_row(key, state) for key, state in self._states.items(start, stop))
+        return (self._as_row(key, state) for key, state in self._states.states_between(start, stop))
 
     def _as_row(self, key: bytes, row: Any) -> Row:
         return {KEY_COLUMN: self._decode_key(key), "state": row}
 
 
 class _DynamicWindowPartition(_OperatorPartition):
-    """Reads sessions or sliding windows for queries, using a copy of the operator that sees only committed state."""
+    """Reads sessions or sliding windows for queries."""
 
-    def __init__(self, task: OperatorTask, table: QueriedTable) -> None:
-        """Prepare to query sessions or sliding windows, using a copy of the operator on the committed state."""
+    def __init__(self, task: OperatorTask, table: QueriedTable, reader: KeyWindows) -> None:
         super().__init__(task, table)
-        context = copy(task)
-        context.store = _committed(task)
-        self._reader = cast(DynamicWindows, create_operator(task.plan.what, context))
+        self._reader = reader
 
     def _of_key(self, key: bytes, query: RowQuery, _window: int) -> list[Row]:
         """Return a key's sessions or sliding windows that are in the query's time range."""
@@ -282,7 +274,3 @@ class _DynamicWindowPartition(_OperatorPartition):
 
     def _between(self, start: bytes, stop: bytes | None, query: RowQuery, window: int) -> Iterator[Row]:
         return (row for key in self._reader.keys(start, stop) for row in self._of_key(key, query, window))
-
-
-def _committed(task: OperatorTask) -> KeyedStore:
-    return cast(KeyedStore, task.store.view)  # queries call only `get` and `range`

@@ -19,6 +19,7 @@ from moldau.streams import App, StateMismatch, TestDriver, col, count, sum, tumb
 from moldau.streams.columnar.batch import TIME
 from moldau.streams.state import sorted_rows
 from moldau.streams.state.keyed_store import KeyedStore
+from moldau.streams.state.partitioned_rows import PartitionedRows
 from moldau.streams.state.sorted_rows import CODE, SEQUENCE, ChunkCache, SortedRows, in_order
 from tests.support.scale import only_in_prove, seed_range, slow_after_first
 
@@ -322,11 +323,13 @@ def test_a_lookup_in_many_chunks_reads_few_of_them(keys, monkeypatch):
     rows = SortedRows(store, b"0", ChunkCache())
     table = pl.DataFrame({CODE: generator.integers(keys, size=4000), TIME: range(4000), SEQUENCE: range(4000)})
     for part in table.iter_slices(40):
-        rows.add(in_order(part))
+        PartitionedRows([rows]).add(in_order(part))
+    rows.save()
     wanted = in_order(table[::13])
     codes = wanted[CODE].to_numpy()
     times = wanted[TIME].to_numpy()
-    asked, found = SortedRows(store, b"0", ChunkCache()).find(codes, times - 4, times + 9)
+    restored = PartitionedRows([SortedRows(store, b"0", ChunkCache())])
+    asked, found = restored.find(wanted[SEQUENCE].to_numpy(), codes, times - 4, times + 9)
     pairs = wanted.join(table, on=CODE).select(TIME, other=f"{TIME}_right").rows()
     assert sorted(zip(times[asked], found[TIME], strict=True)) == sorted((a, b) for a, b in pairs if -4 <= b - a <= 9)
     if keys > 3:
@@ -336,7 +339,8 @@ def test_a_lookup_in_many_chunks_reads_few_of_them(keys, monkeypatch):
 
 def test_merging_chunks_does_not_bring_back_taken_rows(monkeypatch):
     monkeypatch.setattr(sorted_rows, "FANOUT", 2)
-    rows = SortedRows(KeyedStore(), b"0", ChunkCache())
+    stored = SortedRows(KeyedStore(), b"0", ChunkCache())
+    rows = PartitionedRows([stored])
 
     def add(*codes):
         rows.add(pl.DataFrame({CODE: codes, TIME: codes, SEQUENCE: codes}))
@@ -344,5 +348,5 @@ def test_merging_chunks_does_not_bring_back_taken_rows(monkeypatch):
     add(1, 2, 5)
     assert pl.concat(rows.take_before(3))[CODE].to_list() == [1, 2]
     add(3, 4, 6)
-    assert len(rows.chunks) == 1
+    assert len(stored.chunks) == 1
     assert pl.concat(rows.take_before(7))[CODE].to_list() == [3, 4, 5, 6]
