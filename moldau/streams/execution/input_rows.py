@@ -10,6 +10,7 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import STREAM_TIME
+from moldau.streams.columnar.binary import Flags
 from moldau.streams.columnar.frames import take_rows
 from moldau.streams.columnar.owners import Owners, concat_owned, task_column
 from moldau.streams.columnar.records import Numbers
@@ -40,6 +41,11 @@ class InputRows(NamedTuple):
         """Return the rows from `start` to `stop`."""
         owners, senders = (numbers if isinstance(numbers, int) else numbers[start:stop] for numbers in self[2:])
         return InputRows(self.input, self.frame.slice(start, stop - start), owners, senders)
+
+    def only(self, is_kept: Flags) -> InputRows:
+        """Return the marked rows."""
+        owners, senders = (numbers if isinstance(numbers, int) else numbers[is_kept] for numbers in self[2:])
+        return InputRows(self.input, self.frame.filter(is_kept), owners, senders)
 
     def ranges(self, *, by_time: bool = False) -> Iterator[tuple[int, int, RowRange]]:
         """Yield the owner, the sender and the rows of each such pair, in ascending order.
