@@ -9,7 +9,6 @@ import re
 from typing import NamedTuple
 
 from bench.figures import Figure, Rounds
-from bench.live.case import STEPS
 
 
 class Question(NamedTuple):
@@ -60,7 +59,6 @@ class Headline(NamedTuple):
 
 
 _LIVE_CASES = ("-count-1", "-count-12", "-count-48", "-join-1", "-join-12", "-join-48")
-_STEP_CASES = tuple(f"-{step}" for step in STEPS)
 
 QUESTIONS = (
     Question("Broker start to first record", "start", "acknowledged record", 0.25),
@@ -138,16 +136,6 @@ QUESTIONS = (
         further=(Question("two processes", "live-two-processes", "p50", 4.0),),
     ),
     Question("One of 100 views, delay and CPU", "live-100-views", "p50|CPU", 1.5),
-    Question(
-        "Each stateful step's CPU on 12 and 48 partitions",
-        "live-step",
-        "12 partitions CPU",
-        1.5,
-        suffixes=_STEP_CASES,
-        further=(Question("48 partitions", "live-step", "48 partitions CPU", 2.0, suffixes=_STEP_CASES),),
-    ),
-    Question("Each stateful step's CPU beside the count", "live-step", "count CPU", 2.0, suffixes=_STEP_CASES),
-    Question("Live processor, CPU", "live-quix", "CPU", 0.6),
     Question("Nexmark, mean of five queries", "streams-nexmark", "geometric mean", 7.0),
     Question("Nexmark, worst query", "streams-nexmark", r"q\d+", 4.0),
     Question("Nexmark with two processes", "streams-scaling", "geometric mean", 1.6),
