@@ -252,6 +252,7 @@ nav:
       - internals/tiered-storage.md
       - internals/threat-model.md
       - internals/eventstore.md
+      - internals/stream-steps.md
       - internals/stream-memory.md
       - Decisions:
           - internals/decisions/001-acknowledged-means-on-disk.md
