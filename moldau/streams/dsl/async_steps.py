@@ -65,7 +65,7 @@ class AsyncNode(OperatorNode):
         return self.kind
 
     @property
-    def selectors(self) -> Iterable[Any]:
+    def selectors(self) -> Iterable[Any] | None:
         return [self.function]
 
     def __str__(self) -> str:
@@ -87,15 +87,10 @@ def is_async(function: object, options: AsyncOptions) -> bool:
     return False
 
 
-def add_async_step(
-    step: Step,
-    kind: StepKind,
-    function: Callable[[Any], Any],
-    value: ValueType,
-    options: AsyncOptions,
-    register: Callable[[str], None],
-) -> Step:
-    """Check the options, add a step that calls an async function after `step`, and return the new step."""
+def async_node(
+    step: Step, kind: StepKind, function: Callable[[Any], Any], options: AsyncOptions, register: Callable[[str], None]
+) -> AsyncNode:
+    """Check the options, and return the node of a step that calls an async function after `step`."""
     if kind != "flat_map" and inspect.isasyncgenfunction(function):
         raise TypeError(f"the function of {kind} must return its result; use flat_map for a generator")
     concurrency = options.get("concurrency", CONCURRENCY)
@@ -105,8 +100,13 @@ def add_async_step(
             raise ValueError(f"{what} must be an int of at least {least}, not {number!r}")
     timeout_ms = milliseconds(options.get("timeout", TIMEOUT), "timeout", 1)
     name = registered_name(options.get("name", ""), default_name(step, "async"), register)
-    node = AsyncNode(name, kind, function, concurrency, timeout_ms, retries)
+    return AsyncNode(name, kind, function, concurrency, timeout_ms, retries)
+
+
+def add_async_step(step: Step, node: AsyncNode, value: ValueType) -> Step:
+    """Add a step that calls an async function after `step`, and return the new step."""
     inputs = [OperatorInput(step, keeps_null_keys=True, is_timed=False)]
     results = add_operator(node, value, inputs, is_updating=step.is_updating)
     results.becomes_final = step.becomes_final
+    results.take_rows_of(step, many=node.kind == "flat_map")
     return results

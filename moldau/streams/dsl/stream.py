@@ -19,7 +19,8 @@ import msgspec
 from moldau.serialization.structs import shapes
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.asof_joins import ASOF_HISTORY, add_asof_join
-from moldau.streams.dsl.async_steps import AsyncOptions, StepKind, add_async_step, is_async
+from moldau.streams.dsl.async_batches import BATCH_SIZE, BATCH_WAIT, batch_node, without_exceptions
+from moldau.streams.dsl.async_steps import AsyncOptions, StepKind, add_async_step, async_node, is_async
 from moldau.streams.dsl.current_joins import add_current_join
 from moldau.streams.dsl.final_results import aggregation_input
 from moldau.streams.dsl.join_kinds import join_steps, join_topic
@@ -153,6 +154,53 @@ class Stream:
         if is_async(function, options):
             return self._async("map", function, _result_type(function, value, many=False), options)
         return self._then(MapNode(function, many=False), _result_type(function, value, many=False))
+
+    def map_batches(
+        self,
+        function: Callable[[list[Any]], Any],
+        *,
+        value: Any = None,
+        size: int = BATCH_SIZE,
+        within: timedelta = BATCH_WAIT,
+        rate_limit: float | None = None,
+        **options: Unpack[AsyncOptions],
+    ) -> Stream:
+        """Replace each value with the result of an async function that takes many values at once.
+
+        If a call still raises after its retries, the batch is split until the failing records are found. Only these
+        records fail.
+
+        Args:
+            function: An `async def` that takes a list of values, and returns a list with one result for each, in the
+                same order. An exception in that list fails only its own record.
+            value: The type of the new values. The default is the item type of the function's return annotation.
+            size: The maximum number of values in one call.
+            within: How long a batch that is not full waits for more records.
+            rate_limit: The maximum number of calls per second in a process, including retries. It may be a fraction.
+            **options: `concurrency` (default 4) limits the calls that run at once in a process. `timeout` (default 30
+                seconds) is a `timedelta` that limits one attempt. `retries` (default 0) is the number of further
+                attempts after a failure. `name` names the step's internal topics.
+
+        Returns:
+            The stream of new values, in the order of their records, with the same keys, timestamps and headers.
+
+        Raises:
+            TypeError: The function is not async, or the result type is unknown or not supported.
+            ValueError: A limit is not positive.
+
+        Example:
+            >>> app = App("search")
+            >>> async def lengths(texts: list[str]) -> list[int]:
+            ...     return [len(text) for text in texts]
+            >>> app.stream("texts", value=str).map_batches(lengths, size=64, rate_limit=10).to("lengths")
+            >>> driver = TestDriver(app)
+            >>> driver.send("texts", "river")
+            >>> driver.read("lengths")[0].json()
+            5
+        """
+        result = _result_type(function, value, many=True)
+        node = batch_node(self._step, function, size, within, rate_limit, options, self._register)
+        return Stream(add_async_step(self._step, node, result), self._register)
 
     def flat_map(self, function: Callable[[Any], Any], *, value: Any = None, **options: Unpack[AsyncOptions]) -> Stream:
         """Replace each value with any number of values that a function returns.
@@ -939,9 +987,8 @@ class Stream:
 
     def _async(self, kind: StepKind, function: Callable[[Any], Any], value: ValueType, options: AsyncOptions) -> Stream:
         """Add a step that calls an async function, and return the stream of its results."""
-        step = add_async_step(self._step, kind, function, value, options, self._register)
-        step.take_rows_of(self._step, many=kind == "flat_map")
-        return Stream(step, self._register)
+        node = async_node(self._step, kind, function, options, self._register)
+        return Stream(add_async_step(self._step, node, value), self._register)
 
     def _then(self, what: TopologyNode, value: ValueType) -> Stream:
         return Stream(self._step.then(what, value), self._register)
@@ -1360,6 +1407,7 @@ def _result_type(function: Callable[[Any], Any], declared: Any, *, many: bool) -
         declared = hints.get("return")
         if many and declared is not None:
             (declared, *_) = typing.get_args(declared) or (None,)
+            declared = without_exceptions(declared)
     if declared is None:
         annotation = "list[dict]" if many else "dict"
         raise TypeError(

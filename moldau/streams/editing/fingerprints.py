@@ -55,7 +55,7 @@ from moldau.worker.fingerprints.type_structure import class_options
 _IGNORED = frozenset(
     {"errors", "dead_letters", "idle_ms", "keep_ms", "revise_ms", "revise_bytes", "history_ms", "history_rows"}
     | {"concurrency", "timeout_ms", "retries", "combine", "output", "text", "is_named", "partitioned_by_key"}
-    | {"snapshot_wait_ms", "new_topic", "checks_times", "time_lead_ms"}
+    | {"snapshot_wait_ms", "new_topic", "checks_times", "time_lead_ms", "batching"}
 )
 # These node fields are only part of the `logic` fingerprint, because changing them leaves stored state valid.
 _LOGIC_ONLY = frozenset({"grace_ms", "ttl_ms", "early_ms", "emits_each", "ahead_ms"})

@@ -46,8 +46,11 @@ class AsyncCaller:
         self._slots = asyncio.Semaphore(node.concurrency)
         self._latest: dict[bytes, asyncio.Task[None]] = {}  # the latest unfinished task, by key
 
-    async def call_all(self, calls: Sequence[AsyncCall]) -> None:
-        """Run calls concurrently. Calls with the same key run one after another."""
+    async def call_all(self, calls: Sequence[AsyncCall], *, expects_more: bool) -> None:  # noqa: ARG002
+        """Run calls concurrently. Calls with the same key run one after another.
+
+        `expects_more` is false if the program ends with its present input.
+        """
         async with asyncio.TaskGroup() as group:
             for call in calls:
                 if call.key is None:
@@ -85,6 +88,7 @@ class AsyncCaller:
         node = self._node
         task = asyncio.current_task()
         assert task is not None
+        await self._before_attempt()
         limit = asyncio.timeout(node.timeout_ms / 1000)
         try:
             async with limit:
@@ -97,6 +101,9 @@ class AsyncCaller:
             if limit.expired():
                 return TimeoutError(f"{function_name(node.function)} did not finish within {node.timeout_ms} ms")
             return error if isinstance(error, Exception) else RuntimeError(f"the function raised {error!r}")
+
+    async def _before_attempt(self) -> None:
+        """Wait until the function may be called. This time does not count for the timeout."""
 
     async def _results(self, value: Any, is_last: bool) -> list[Any]:
         """Call the user's function, and return the values that the step emits for this record."""

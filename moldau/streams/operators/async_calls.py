@@ -90,7 +90,8 @@ class AsyncPartition(PartitionState, QueryableOperator):
             self._calls[index].outcome = []
         self._futures = [future for future in self._futures if not future.done()]
         needed = [call for call in calls if call.outcome is None]
-        self._futures.append(self._context.clock.user_loop.submit(caller.call_all(needed)))
+        clock = self._context.clock
+        self._futures.append(clock.user_loop.submit(caller.call_all(needed, expects_more=not clock.once)))
 
     def finished(self, most: int) -> int:
         """Return the number of finished calls at the front of the queue, up to about `most`.

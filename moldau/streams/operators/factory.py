@@ -9,6 +9,7 @@ from moldau.streams.aggregation.session_sliding.sessions import Sessions
 from moldau.streams.aggregation.session_sliding.sliding import SlidingWindows
 from moldau.streams.aggregation.stored.stored_aggregation import StoredAggregation
 from moldau.streams.dsl.asof_joins import AsofJoinNode
+from moldau.streams.dsl.async_batches import AsyncBatchNode
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.clock_filters import ClockFilterNode
@@ -36,6 +37,7 @@ from moldau.streams.dsl.windowing import SessionNode, SlidingNode
 from moldau.streams.execution.input_rows import InputRows
 from moldau.streams.execution.operator import InputProgress, Operator, OperatorContext, PartitionOperator, StepContext
 from moldau.streams.execution.step_kind import Traits
+from moldau.streams.operators.async_batches import AsyncBatchOperator
 from moldau.streams.operators.async_calls import AsyncOperator
 from moldau.streams.operators.captured_table import CapturedTable
 from moldau.streams.operators.clock_filter import ClockFilter
@@ -68,6 +70,7 @@ Kind = type[Operator[Any]] | type[PartitionOperator]
 
 OPERATORS: dict[type[OperatorNode], Kind] = {
     AsofJoinNode: AsofJoin,
+    AsyncBatchNode: AsyncBatchOperator,
     AsyncNode: AsyncOperator,
     CapturedRowsNode: CapturedTable,
     ClockFilterNode: ClockFilter,
