@@ -22,7 +22,7 @@ from moldau.streams.columnar.batch import (
 )
 from moldau.streams.columnar.binary import are_null
 from moldau.streams.columnar.column_reader import ColumnReader
-from moldau.streams.columnar.frames import constant_column, drop_columns, frame_of, set_columns
+from moldau.streams.columnar.frames import constant_column, drop_columns, frame_of, set_columns, take_rows
 from moldau.streams.columnar.json_encoder import json_column
 from moldau.streams.columnar.keys import group_keys, partitions_of
 from moldau.streams.columnar.owners import Owners, concat_owned, owner_at, owners_of, split_rows
@@ -47,7 +47,7 @@ from moldau.streams.execution.error_handling import (
 from moldau.streams.execution.operator import CANONICAL, GROUP_KEY, TOPIC, VALUE
 from moldau.streams.execution.source_offsets import Offsets
 from moldau.streams.execution.step_kind import ValueForm
-from moldau.streams.operators.factory import kind_of
+from moldau.streams.operators.factory import kind_of, traits_of
 from moldau.streams.state.formats import shuffle_format
 from moldau.streams.state.formats.shuffle_format import ShuffleChunk
 from moldau.streams.state.time_progress import FUTURE, TimeProgress
@@ -101,6 +101,8 @@ class ShuffleWriter:
         self.reports_offsets = bool(plan.tracked_topics)
         needs_senders = traits.sender_inputs is None or plan.what.index in traits.sender_inputs
         self._names_senders = self.reports_offsets or self._ranks is not None or needs_senders
+        # Rows arrive in the same order whether the operator before this one has run its partitions together or not.
+        self._orders_senders = isinstance(plan.root.what, OperatorNode) and not traits_of(plan.root.what).combination
 
     def add(
         self,
@@ -158,6 +160,10 @@ class ShuffleWriter:
         frame, senders = concat_owned(self._new)
         self._new = []
         self._new_bytes = 0
+        if self._orders_senders and not isinstance(senders, int):
+            order = senders.argsort(kind="stable")
+            frame = take_rows(frame, order)
+            senders = senders[order]
         if not self._names_senders:
             self._send(frame, senders)
             return

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import sys
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextvars import copy_context
 from functools import partial
 from itertools import islice, takewhile
-from typing import Any
+from typing import Any, ClassVar
 
 import numpy as np
 from msgspec.msgpack import decode, encode
@@ -141,14 +141,14 @@ class AsyncPartition(PartitionState, QueryableOperator):
 class AsyncOperator(Operator[AsyncPartition]):
     """Queues records, runs an async function on them concurrently, and emits the results in input order."""
 
-    caller_class = AsyncCaller
+    caller_class: ClassVar[Callable[..., AsyncCaller]] = AsyncCaller
 
     def __init__(self, node: AsyncNode, context: StepContext) -> None:
         super().__init__(node, context)
         step = context.plan.step
         self._input = step.inputs[0].step
         loop = context.clock.user_loop
-        self._caller = loop.shared.setdefault(node.name, self.caller_class(node, loop, self._input.value.copies))
+        self._caller = loop.shared.setdefault(node.name, type(self).caller_class(node, loop, self._input.value.copies))
         # `AsyncResults` keeps only the latest result per key. If a later lookup uses several versions of a row, an
         # older version can be retracted too. `RowResults` is needed in that case.
         self._reads_table = self._input.is_table and not computes_versions(step)
