@@ -57,6 +57,16 @@ class Step(NamedTuple):
         )
 
     @property
+    def depends_on_batches(self) -> bool:
+        """Whether it matters how an earlier step cuts its results into batches, which is not defined.
+
+        A merge without order interleaves its inputs by batch. A ranking takes its timestamps from the rows that remain
+        after each batch was filtered.
+        """
+        is_ranking = self.options.get("order") == "value" or self.options.get("query") == "first_row"
+        return is_ranking or self.options.get("ordered") is False
+
+    @property
     def is_timeless(self) -> bool:
         """Whether the results may lack an event time, so that no window can follow."""
         if self.kind == "asof_join":
@@ -145,7 +155,7 @@ def _chain(random: Random, kind: str, length: int) -> list[Step]:
         kinds = [kind, *random.choices(list(STEPS), k=length - 1)]
         random.shuffle(kinds)
         steps = [_step(random, name, is_first=number == 0) for number, name in enumerate(kinds)]
-        if not any(step.is_updating for step in steps[:-1]):
+        if not any(step.is_updating for step in steps[:-1]) and not any(step.depends_on_batches for step in steps[1:]):
             return [*steps[:-1], steps[-1]._replace(has_output=True)]
 
 
