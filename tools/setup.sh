@@ -227,6 +227,8 @@ if command -v go >/dev/null 2>&1; then
     export GOFLAGS
 fi
 
+# Clients in other languages go into the user's cache. One whose toolchain is missing is reported and skipped.
+"$venv/bin/python" -m tests.support.foreign "$what" others &
 if command -v mvn >/dev/null 2>&1 && command -v java >/dev/null 2>&1; then
     key=$(hash_of tests/support/peer.pom.xml tests/support/peer.py)
     if ! fresh .peer "$key" || [ -n "$("$venv/bin/python" -m tests.support.peer missing)" ]; then
@@ -234,8 +236,7 @@ if command -v mvn >/dev/null 2>&1 && command -v java >/dev/null 2>&1; then
         with_progress Maven "$venv/bin/python" -m tests.support.peer fetch && stamp .peer "$key" || say "Apache Kafka could not be fetched: what needs it will be skipped"
     fi
 fi
-# Clients in other languages go into the user's cache. One whose toolchain is missing is reported and skipped.
-"$venv/bin/python" -m tests.support.foreign "$what"
+"$venv/bin/python" -m tests.support.foreign "$what" maven
 wait
 if [ "$what" = prove ]; then
     with_progress "base image" "$venv/bin/python" -m tests.support.deploy.image fetch || say "the base image could not be built, which needs root: the image's tests will be skipped"

@@ -213,14 +213,17 @@ def run(name: str, *arguments: str, timeout_s: float = 100.0) -> str:
     return done.stdout
 
 
-def build_all(*, prove: bool) -> None:
-    """For the set-up script: builds what can be built, and says what cannot."""
+def build_all(*, prove: bool, with_maven: bool) -> None:
+    """Build the clients that need Maven, or all others. Say which ones cannot be built.
+
+    Two runs of Maven at once may break each other's downloads, so the set-up script decides when it runs.
+    """
     wanted = [client for client in CLIENTS.values() if prove or client.name not in RARELY_NEEDED]
-    # Two runs of Maven at once may break each other's downloads.
-    by_maven = [client for client in wanted if "mvn" in client.needs]
-    others = [client for client in wanted if "mvn" not in client.needs]
+    wanted = [client for client in wanted if ("mvn" in client.needs) == with_maven]
+    # The Go clients take longest, and the others mostly wait for downloads.
+    in_go = [client for client in wanted if "go" in client.needs]
     with ThreadPoolExecutor(2) as lanes:
-        for _ in lanes.map(_build_each, (others, by_maven)):
+        for _ in lanes.map(_build_each, (in_go, [client for client in wanted if client not in in_go])):
             pass
 
 
@@ -240,4 +243,5 @@ def _build_each(clients: Sequence[Foreign]) -> None:
 
 
 if __name__ == "__main__":
-    build_all(prove=sys.argv[1:] == ["prove"])
+    for with_maven in {"maven": [True], "others": [False]}.get(sys.argv[-1], [True, False]):
+        build_all(prove="prove" in sys.argv[1:], with_maven=with_maven)
