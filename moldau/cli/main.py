@@ -12,6 +12,7 @@ import io
 import os
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from importlib import import_module
 
 import click
@@ -188,6 +189,13 @@ def _bug(error: Exception, *, to_log: bool) -> CliError:
         f"this is a bug in moldau: {type(error).__name__}: {error}{place}",
         hint=f"please report it, and include the command that you ran; {TRACEBACK}=1 shows more",
     )
+
+
+def import_subcommand(arguments: Sequence[str]) -> None:
+    """Import the module of a command line's subcommand in advance. If that fails, `run` reports the error."""
+    if arguments and arguments[0] in COMMANDS:
+        with suppress(Exception):
+            import_module(COMMANDS[arguments[0]][0])
 
 
 def main() -> None:
