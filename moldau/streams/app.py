@@ -127,7 +127,7 @@ class App:
         Args:
             topic: The name of the topic. The program waits until it exists.
             value: The type of the values: a `msgspec.Struct`, a dataclass, a pydantic model, a `TypedDict`, a union of
-                tagged Structs or models, or one of `dict`, `str`, `bytes`, `int`, `float` and `bool`.
+                tagged Structs or models, a list type, or one of `dict`, `str`, `bytes`, `int`, `float` and `bool`.
             format: The encoding of the values: "json", "msgpack", or with a schema registry "avro", "protobuf" or
                 "json-schema". With "json", a `str` or `bytes` value is not encoded as JSON.
             timestamp: The field with the event time, or a function of the value that returns it. The time is an `int`

@@ -1,5 +1,7 @@
 """The hooks with which msgspec reads and writes pydantic models, at any depth of a value.
 
+They also write NumPy's numbers and arrays, as plain numbers and lists.
+
 In a user's topic, a model's validators, serializers and aliases apply. In internal topics and state they do not: a
 validator that converts a value must not convert it again after each repartitioning.
 """
@@ -11,6 +13,7 @@ from functools import cache
 from typing import Annotated, Any, get_origin
 
 import msgspec
+import numpy as np
 
 from moldau.core.base.decoding import described
 from moldau.streams.dsl.values.tagged_unions import ModelUnion
@@ -24,7 +27,14 @@ def read_external(cls: Any, value: Any) -> Any:
 
 def write_external(value: Any) -> Any:
     """Convert a value to JSON types for a user's topic, applying pydantic's serializers and aliases."""
+    if is_numpy(value):
+        return value.tolist()
     return _adapter(value.__class__).dump_python(value, mode="json", by_alias=True)
+
+
+def is_numpy(value: Any) -> bool:
+    """Return whether a value is one of NumPy's numbers or an array of them, as a model returns it."""
+    return isinstance(value, np.ndarray | np.generic) and value.dtype.kind in "biuf"
 
 
 def read_typed(cls: Any, value: Any) -> Any:

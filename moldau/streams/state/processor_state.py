@@ -32,7 +32,7 @@ import msgspec
 from msgspec.structs import replace
 
 from moldau.core.base.decoding import described, prepared
-from moldau.streams.columnar.model_hooks import read_internal, write_internal
+from moldau.streams.columnar.model_hooks import is_numpy, read_internal, write_internal
 from moldau.streams.dsl.processors import STATE_COLLECTIONS, Migrations
 from moldau.streams.dsl.values.tagged_unions import decodable
 from moldau.streams.errors import StateMismatch
@@ -316,6 +316,8 @@ def _migration_result(path: str, function: Callable[[Any], Any], state: Any) -> 
 
 
 def _write_custom(value: Any) -> Any:
+    if is_numpy(value):  # It would come back as another type.
+        raise TypeError(f"NumPy's {type(value).__name__} cannot be stored: convert it with .tolist()")
     return list(value) if isinstance(value, deque) else write_internal(value)
 
 

@@ -1,7 +1,8 @@
 """Defines `ValueType`, a uniform view of the type of a stream's values. Does not import polars.
 
-A value may be a `msgspec.Struct`, a dataclass, a `TypedDict`, a pydantic model, a tagged union, a plain dict or a
-scalar. A scalar has one field, named `value`. The fields of a union are its tag and the fields of all its classes.
+A value may be a `msgspec.Struct`, a dataclass, a `TypedDict`, a pydantic model, a tagged union, a plain dict, a
+list or a scalar. The last two have one field, named `value`. The fields of a union are its tag and the fields of all
+its classes.
 
 The module also generates the Structs that `select` and joins produce.
 """
@@ -60,8 +61,8 @@ class ValueType:
 
     @property
     def is_plain(self) -> bool:
-        """Whether a value is a string, bytes or a number."""
-        return self.type in _PLAIN
+        """Whether a value is a string, bytes, a number or a list, and is therefore its own single field."""
+        return _is_plain(self.type)
 
     @property
     def is_dict(self) -> bool:
@@ -142,8 +143,10 @@ class ValueType:
         if self.is_struct:
             return msgspec.structs.astuple
 
+        is_list = typing.get_origin(self.type) is list
+
         def read(value: Any) -> tuple[Any, ...]:
-            if not isinstance(value, dict if self.is_dict else self.type):
+            if not isinstance(value, dict if self.is_dict else list if is_list else self.type):
                 raise TypeError(f"expected {self.type.__name__}, not {type(value).__name__}")
             if self.union:
                 return tuple(self.union.field_value(value, name) for name in self.schema)
@@ -157,6 +160,10 @@ class ValueType:
     def copies(self, values: Sequence[Any]) -> list[Any]:
         """Return copies of the values that share nothing mutable with the originals."""
         return list(map(copy.deepcopy if self.is_nested else copy.copy, values))
+
+
+def _is_plain(kind: Any) -> bool:
+    return kind in _PLAIN or kind is list or typing.get_origin(kind) is list
 
 
 def _at(value: Any, path: Sequence[str]) -> Any:
@@ -176,11 +183,11 @@ def _at(value: Any, path: Sequence[str]) -> Any:
 def value_type(kind: Any) -> ValueType:
     """Return the `ValueType` for a Python type. Raise TypeError if the type is not supported.
 
-    `str`, `int`, `float`, `bool` and `bytes` get a single field named "value".
+    `str`, `int`, `float`, `bool`, `bytes` and lists get a single field named "value".
     """
     if kind is dict or typing.get_origin(kind) is dict:
         return ValueType(kind, FieldSchema({}, is_open=True))
-    if kind in _PLAIN:
+    if _is_plain(kind):
         return ValueType(kind, FieldSchema({TEXT_FIELD: field_type(kind)}))
     if union := tagged_union(kind):
         schema = FieldSchema({field.name: field_type(field.type) for field in union.fields})
@@ -191,8 +198,8 @@ def value_type(kind: Any) -> ValueType:
     if fields is None:
         raise TypeError(
             "the value type must be a msgspec.Struct, a dataclass, a pydantic model, a TypedDict, "
-            f"dict, str, bytes, int, float or bool, not {kind!r}. A union must consist of Structs with tags, or of "
-            "pydantic models with a Literal field that tells them apart"
+            f"dict, list, str, bytes, int, float or bool, not {kind!r}. A union must consist of Structs with tags, or "
+            "of pydantic models with a Literal field that tells them apart"
         )
     return ValueType(kind, FieldSchema({field.name: field_type(field.type, (kind,)) for field in fields}))
 
