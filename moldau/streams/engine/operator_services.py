@@ -38,6 +38,7 @@ from moldau.streams.state.time_progress import FUTURE
 
 _DROPPED = frozenset({GROUP_KEY, VALUE, TOPIC, PARTITION, OFFSET, ROW, ORIGIN, TASK})  # Later steps do not get these.
 _FIRST_PIECE = 4096  # the row limit for the first call in `in_pieces`
+_FIRST_CALLING_PIECE = 16  # that limit for several partitions whose results go to users' functions
 _EXAMPLES = 5  # One call keeps at most this many dropped records as examples.
 
 
@@ -125,6 +126,15 @@ class OperatorServices:
         ahead_ms = max(policy.source.ahead_ms for policy in self._policies)
         is_future = frame[TIME] > max(self.clock.now_ms, self.clock.followed_ms) + ahead_ms
         return frame.with_columns(frame[STREAM_TIME].set(is_future, FUTURE)) if is_future.any() else frame
+
+    def select(self, partitions: Sequence[int]) -> None:
+        """Prepare for a run of these partitions."""
+        self.partition = partitions[0]
+        self.has_several = len(partitions) > 1
+        self.has_backlog = False
+        # The rows of all partitions would be one piece, which could not end early if a function had become slow.
+        if self.has_several and self._calls_functions:
+            self._piece_rows = min(self._piece_rows, _FIRST_CALLING_PIECE)
 
     def in_pieces(self, work: Callable[[int], int]) -> bool:
         """Call `work` with a row limit until it is done or the commit's time is up. Return whether it is done."""

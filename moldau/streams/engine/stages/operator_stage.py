@@ -333,9 +333,7 @@ class OperatorStage(Stage):
         budget = services.clock.budget
         had_time = budget.has_time
         tasks.sort(key=_PARTITION)
-        services.partition = tasks[0].partition
-        services.has_several = len(tasks) > 1
-        services.has_backlog = False
+        services.select([task.partition for task in tasks])
         ends = self._source_ends() if self._awaits_tables else {}
         for task in tasks:
             task.source_ends = ends

@@ -97,12 +97,14 @@ class JoinPartition(PartitionState):
                     closed.append((info.last_time, side, number, info.size, rows.closed_since(number, now_ms)))
                 elif info.closed_ms:
                     rows.closed_since(number, None)
-        self._has_closed = bool(closed)
+        self._has_closed = False
         size = 0
         for _, side, number, chunk_bytes, since_ms in sorted(closed, reverse=True):
             size += chunk_bytes
             if size > self._node.revise_bytes or now_ms - since_ms >= self._node.revise_ms:
                 self._drop(side, number)
+            else:
+                self._has_closed = True
         for rows, evicted in zip(self.unmatched, self.counters.evicted, strict=True):
             for number in [number for number, info in rows.chunks.items() if info.last_time <= evicted]:
                 rows.drop(number)
