@@ -167,12 +167,11 @@ class Stream:
     ) -> Stream:
         """Replace each value with the result of an async function that takes many values at once.
 
-        If a call still raises after its retries, the batch is split until the failing records are found. Only these
-        records fail.
+        If a call raises, the batch is split until the failing records are found. Only these records fail.
 
         Args:
-            function: An `async def` that takes a list of values, and returns a list with one result for each, in the
-                same order. An exception in that list fails only its own record.
+            function: An `async def` that takes a list of values, and returns a list or a NumPy array with one result
+                for each, in the same order. An exception in that list fails only its own record.
             value: The type of the new values. The default is the item type of the function's return annotation.
             size: The maximum number of values in one call.
             within: How long a batch that is not full waits for more records.
@@ -198,8 +197,8 @@ class Stream:
             >>> driver.read("lengths")[0].json()
             5
         """
-        result = _result_type(function, value, many=True)
         node = batch_node(self._step, function, size, within, rate_limit, options, self._register)
+        result = _result_type(function, value, many=True)
         return Stream(add_async_step(self._step, node, result), self._register)
 
     def flat_map(self, function: Callable[[Any], Any], *, value: Any = None, **options: Unpack[AsyncOptions]) -> Stream:

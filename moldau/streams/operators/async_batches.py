@@ -2,8 +2,9 @@
 
 The records wait in the step's state as they do for `async_calls`, which also emits their results in order.
 
-A batch takes records until it is full, or until it is due and may start. If its call still fails after the retries,
-each half is sent separately, down to single records. Only a record that fails alone is reported.
+A batch takes records until it is full, or until it is due and may start. If its call fails, each half is sent
+separately. When one of them succeeds, the service works, and the other is split further without waiting. Otherwise the
+parts are retried as they are. Only a record that fails alone is reported.
 """
 
 from __future__ import annotations
@@ -14,13 +15,16 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
+from moldau.streams.columnar.model_hooks import is_numpy
 from moldau.streams.dsl.async_batches import AsyncBatchNode
 from moldau.streams.dsl.topology import function_name
 from moldau.streams.execution.user_loop import UserLoop
-from moldau.streams.operators.async_caller import AsyncCall, AsyncCaller
+from moldau.streams.operators.async_caller import AsyncCall, AsyncCaller, retry_backoff
 from moldau.streams.operators.async_calls import AsyncOperator
 
 _FINAL_WAIT_S = 0.05  # A run that ends with its input waits only for the other partitions of the same commit.
+
+_Failure = tuple[list[AsyncCall], Exception]
 
 
 @dataclass(eq=False, slots=True)
@@ -79,23 +83,48 @@ class BatchCaller(AsyncCaller):
             for wait in waits:
                 wait.cancel()
         async with self._slots:
-            await self._resolve(batch.calls, may_retry=True)
+            for calls, error in await self._send_with_retries(batch.calls):
+                await self._isolate(calls, error)
 
-    async def _resolve(self, calls: list[AsyncCall], *, may_retry: bool) -> None:
-        """Send calls as one batch, and split it if it fails.
+    async def _send_with_retries(self, calls: list[AsyncCall]) -> list[_Failure]:
+        """Send a batch until it succeeds or has no retries left. Return the parts that still fail."""
+        backoff = retry_backoff()
+        failures = await self._send_parts([calls])
+        while failures and backoff.tries < self._node.retries:
+            await self._sleep(backoff.failed())
+            parts = _halves(calls) if backoff.tries == 1 else [part for part, _ in failures]
+            failures = await self._send_parts(parts)
+            while len(failures) < len(parts) and any(len(part) > 1 for part, _ in failures):
+                parts = [half for part, _ in failures if len(part) > 1 for half in _halves(part)]
+                single = [failure for failure in failures if len(failure[0]) == 1]
+                failures = single + await self._send_parts(parts)
+                parts += [part for part, _ in single]
+        return failures
 
-        A part is not retried unless it is a single record, because splitting it already tries its records again.
+    async def _isolate(self, calls: list[AsyncCall], error: Exception) -> None:
+        """Split a part that has no retries left, and report the records that fail alone.
+
+        The first record is decided first, so that a program that stops at an error does not wait for all the others.
         """
-        function = partial(self._batch_results, calls)
-        outcome = await (self._with_retries(function) if may_retry else self._attempt(partial(function, True)))
-        if isinstance(outcome, list):
+        if len(calls) == 1:
+            calls[0].outcome = error
+            return
+        for half in _halves(calls):
+            # A record that has not been sent alone yet gets its own retries.
+            for part, failure in await (self._send_with_retries(half) if len(half) == 1 else self._send_parts([half])):
+                await self._isolate(part, failure)
+
+    async def _send_parts(self, parts: Sequence[list[AsyncCall]]) -> list[_Failure]:
+        """Send each part once, and set the outcomes of those that succeed. Return the others."""
+        failures = []
+        for calls in parts:
+            outcome = await self._attempt(partial(self._batch_results, calls))
+            if isinstance(outcome, Exception):
+                failures.append((calls, outcome))
+                continue
             for call, result in zip(calls, outcome, strict=True):
                 call.outcome = _outcome(result)
-        elif len(calls) == 1:
-            calls[0].outcome = outcome
-        else:
-            for half in calls[: len(calls) // 2], calls[len(calls) // 2 :]:
-                await self._resolve(half, may_retry=len(half) == 1)
+        return failures
 
     async def _before_attempt(self) -> None:
         """Wait until the rate limit allows a call. Calls are spaced evenly, so that no second has too many."""
@@ -105,7 +134,7 @@ class BatchCaller(AsyncCaller):
             self._next_start_s = start_s + 1 / rate
             await self._sleep(start_s - now_s)
 
-    async def _batch_results(self, calls: list[AsyncCall], _is_last: bool) -> list[Any]:
+    async def _batch_results(self, calls: list[AsyncCall]) -> list[Any]:
         """Call the user's function, and return one result for each call."""
         if self._open is not None and self._open.calls is calls:
             self._open = None
@@ -116,7 +145,11 @@ class BatchCaller(AsyncCaller):
             raise TypeError(f"{name} must return a list with one result for each value, not {type(results).__name__}")
         if len(results) != len(calls):
             raise ValueError(f"{name} must return one result for each value, but gave {len(results)} for {len(calls)}")
-        return list(results)
+        return results.tolist() if is_numpy(results) else list(results)
+
+
+def _halves(calls: list[AsyncCall]) -> list[list[AsyncCall]]:
+    return [calls[: len(calls) // 2], calls[len(calls) // 2 :]] if len(calls) > 1 else [calls]
 
 
 def _outcome(result: Any) -> list[Any] | Exception:

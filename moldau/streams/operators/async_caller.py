@@ -19,6 +19,11 @@ _FIRST_WAIT_S = 0.1
 _LONGEST_WAIT_S = 10.0
 
 
+def retry_backoff() -> Backoff:
+    """Return the waits between the attempts of a call."""
+    return Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S)
+
+
 @dataclass(slots=True)
 class AsyncCall:
     """One call of a user's async function for a record.
@@ -72,16 +77,15 @@ class AsyncCaller:
         # Keep the concurrency slot while waiting to retry. During an outage, the other records then wait for a slot
         # instead of using up their retries.
         async with self._slots:
-            call.outcome = await self._with_retries(partial(self._results, call.value))
-
-    async def _with_retries(self, function: Callable[[bool], Awaitable[list[Any]]]) -> list[Any] | Exception:
-        """Attempt a call until it succeeds or has no retries left. `function` gets whether it is the last attempt."""
-        backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S)
-        while backoff.tries < self._node.retries:
-            if isinstance(outcome := await self._attempt(partial(function, False)), list):
-                return outcome
-            await self._sleep(backoff.failed())
-        return await self._attempt(partial(function, True))
+            backoff = retry_backoff()
+            while backoff.tries < self._node.retries:
+                # Pass a copy, because the function may modify its argument.
+                outcome = await self._attempt(partial(self._results, call.value, needs_copy=True))
+                if isinstance(outcome, list):
+                    call.outcome = outcome
+                    return
+                await self._sleep(backoff.failed())
+            call.outcome = await self._attempt(partial(self._results, call.value, needs_copy=False))
 
     async def _attempt(self, function: Callable[[], Awaitable[list[Any]]]) -> list[Any] | Exception:
         """Call the function once with a timeout, and return its results or the error that it raised."""
@@ -105,10 +109,9 @@ class AsyncCaller:
     async def _before_attempt(self) -> None:
         """Wait until the function may be called. This time does not count for the timeout."""
 
-    async def _results(self, value: Any, is_last: bool) -> list[Any]:
+    async def _results(self, value: Any, *, needs_copy: bool) -> list[Any]:
         """Call the user's function, and return the values that the step emits for this record."""
-        # Pass a copy if there may be a retry, because the function may modify its argument.
-        value = value if is_last else self._copies([value])[0]
+        value = self._copies([value])[0] if needs_copy else value
         kind = self._node.kind
         called = self._node.function(value)
         if inspect.isasyncgen(called):

@@ -4,6 +4,7 @@ import asyncio
 import random
 from datetime import timedelta
 
+import numpy as np
 import pytest
 
 from moldau.streams import App, TaskFailed, TestDriver
@@ -71,20 +72,46 @@ def test_only_the_bad_records_of_a_batch_fail():
     driver = driver_of(invert, range(16), source={"dead_letters": "dead"}, retries=1)
     assert values(driver, "dead") == [0, 13]
     assert values(driver) == [100 // number for number in range(1, 16) if number != 13]
-    assert sizes == [16, 16, 8, 4, 2, 1, 1, 1, 2, 4, 8]
+    assert sizes == [16, 8, 8, 4, 4, 2, 2, 1, 1]
 
 
-def test_a_retry_repeats_the_whole_batch():
+def test_an_outage_splits_a_batch_only_once():
     sizes = []
 
     async def flaky(numbers: list[int]) -> list[int]:
         sizes.append(len(numbers))
-        if len(sizes) < 3:
+        if len(sizes) < 6:
             raise ConnectionError
         return numbers
 
-    assert values(driver_of(flaky, range(8), retries=2)) == list(range(8))
-    assert sizes == [8, 8, 8]
+    assert values(driver_of(flaky, range(8), retries=3)) == list(range(8))
+    assert sizes == [8, 4, 4, 4, 4, 4, 4]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_exactly_the_bad_records_fail_however_many_there_are(seed):
+    dice = random.Random(seed)
+    bad = set(dice.sample(range(40), dice.choice([1, 2, 5, 40])))
+
+    async def check(numbers: list[int]) -> list[int]:
+        if bad.intersection(numbers):
+            raise ValueError("bad")
+        return numbers
+
+    options = {"retries": dice.randrange(3), "size": dice.choice([1, 3, 25])}
+    driver = driver_of(check, range(40), source={"dead_letters": "dead"}, **options)
+    assert (values(driver, "dead"), values(driver)) == (sorted(bad), sorted(set(range(40)) - bad))
+
+
+def test_vectors_may_be_lists_or_arrays():
+    async def embed(numbers: list[int]) -> list[list[float]]:
+        return np.outer(numbers, [1, 0.5]).astype(np.float32)
+
+    async def rows(numbers: list[int]) -> list[dict]:
+        return [{"vector": row, "best": row.argmax()} for row in await embed(numbers)]
+
+    assert values(driver_of(embed, [1, 2])) == [[1.0, 0.5], [2.0, 1.0]]
+    assert values(driver_of(rows, [2])) == [{"vector": [2.0, 1.0], "best": 0}]
 
 
 @pytest.mark.parametrize(
@@ -197,4 +224,4 @@ def test_bad_arguments_are_rejected_at_once(options, message):
 
 def test_a_plain_function_is_rejected():
     with pytest.raises(TypeError, match="needs an `async def`"):
-        App("app").stream("in", value=int).map_batches(sorted, value=int, within=timedelta(0))
+        App("app").stream("in", value=int).map_batches(sorted, within=timedelta(0))
