@@ -1,6 +1,6 @@
 """The hooks with which msgspec reads and writes pydantic models, at any depth of a value.
 
-They also write NumPy's numbers and arrays, as plain numbers and lists.
+They also write NumPy's numbers and arrays, as plain numbers and lists, and read a declared array back.
 
 In a user's topic, a model's validators, serializers and aliases apply. In internal topics and state they do not: a
 validator that converts a value must not convert it again after each repartitioning.
@@ -17,11 +17,13 @@ import numpy as np
 
 from moldau.core.base.decoding import described
 from moldau.streams.dsl.values.tagged_unions import ModelUnion
-from moldau.streams.dsl.values.value_classes import is_model, restored_model
+from moldau.streams.dsl.values.value_classes import is_array_type, is_model, restored_model
 
 
 def read_external(cls: Any, value: Any) -> Any:
     """Build a `cls` from a JSON value of a user's topic, applying pydantic's validators and aliases."""
+    if is_array_type(cls):
+        return _array(value)
     return _adapter(cls).validate_json(msgspec.json.encode(value))
 
 
@@ -39,7 +41,7 @@ def is_numpy(value: Any) -> bool:
 
 def read_typed(cls: Any, value: Any) -> Any:
     """Validate a value with pydantic, for formats that have native bytes and time types."""
-    return _adapter(cls).validate_python(value)
+    return _array(value) if is_array_type(cls) else _adapter(cls).validate_python(value)
 
 
 def write_typed(value: Any) -> Any:
@@ -66,6 +68,14 @@ def write_internal(value: Any) -> Any:
     if is_model(type(value)):
         return {**{name: getattr(value, name) for name in type(value).model_fields}, **(value.model_extra or {})}
     return value.get_secret_value() if hasattr(value, "get_secret_value") else write_external(value)
+
+
+def _array(value: Any) -> Any:
+    """Convert nested lists of numbers to an array. Floats get 64 bits, and may be written as "NaN" or "Infinity"."""
+    array = np.asarray(value)
+    if not isinstance(value, list) or array.dtype.kind == "O":
+        raise ValueError(f"expected an array of numbers, not {value!r:.60}")
+    return array if is_numpy(array) else array.astype(np.float64)
 
 
 def _field(annotation: Any, value: Any) -> Any:

@@ -66,6 +66,7 @@ from moldau.streams.dsl.topology import (
 from moldau.streams.dsl.values.expression_types import inferred
 from moldau.streams.dsl.values.expressions import Expr, as_expr, lit
 from moldau.streams.dsl.values.schema import FieldType, ValueType, column_name, type_of, value_type
+from moldau.streams.dsl.values.value_classes import is_array_type
 from moldau.streams.dsl.windowing import late_step, split_options, window_step, with_options
 from moldau.streams.dsl.windows import ON_CLOSE, ON_RECORD, Tumbling, Window, early_interval, milliseconds, timed
 from moldau.worker.user_code import require_sync
@@ -1404,6 +1405,11 @@ def _result_type(function: Callable[[Any], Any], declared: Any, *, many: bool) -
     if declared is None:
         hints = typing.get_type_hints(function) if hasattr(function, "__annotations__") else {}
         declared = hints.get("return")
+        if many and is_array_type(declared):
+            raise TypeError(
+                f"{function_name(function)} returns one array for all results: pass the type of one result, as in "
+                "value=list[float] for a matrix or value=float for a vector"
+            )
         if many and declared is not None:
             (declared, *_) = typing.get_args(declared) or (None,)
             declared = without_exceptions(declared)

@@ -22,7 +22,7 @@ from moldau.serialization.structs import shapes
 from moldau.streams.dsl.values.expression_types import type_of
 from moldau.streams.dsl.values.field_types import FieldSchema, FieldType, FieldTypes, field_type
 from moldau.streams.dsl.values.tagged_unions import TaggedUnion, decodable, require_one_type, tagged_union
-from moldau.streams.dsl.values.value_classes import ValueField, constructor, fields_of_class
+from moldau.streams.dsl.values.value_classes import ValueField, constructor, fields_of_class, is_array_type
 from moldau.worker.class_fields import ROW_FORMAT, is_typed_dict
 
 __all__ = [
@@ -61,7 +61,7 @@ class ValueType:
 
     @property
     def is_plain(self) -> bool:
-        """Whether a value is a string, bytes, a number or a list, and is therefore its own single field."""
+        """Whether a value is a string, bytes, a number, a list or an array, and so is its own single field."""
         return _is_plain(self.type)
 
     @property
@@ -143,10 +143,11 @@ class ValueType:
         if self.is_struct:
             return msgspec.structs.astuple
 
-        is_list = typing.get_origin(self.type) is list
+        if self.is_plain and self.type not in _PLAIN:  # a list or an array, either of which a function may return
+            return lambda value: (value,)
 
         def read(value: Any) -> tuple[Any, ...]:
-            if not isinstance(value, dict if self.is_dict else list if is_list else self.type):
+            if not isinstance(value, dict if self.is_dict else self.type):
                 raise TypeError(f"expected {self.type.__name__}, not {type(value).__name__}")
             if self.union:
                 return tuple(self.union.field_value(value, name) for name in self.schema)
@@ -163,7 +164,7 @@ class ValueType:
 
 
 def _is_plain(kind: Any) -> bool:
-    return kind in _PLAIN or kind is list or typing.get_origin(kind) is list
+    return kind in _PLAIN or kind is list or typing.get_origin(kind) is list or is_array_type(kind)
 
 
 def _at(value: Any, path: Sequence[str]) -> Any:

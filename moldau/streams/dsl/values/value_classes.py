@@ -134,3 +134,10 @@ def _filled(cls: Any, names: tuple[str, ...], values: tuple[Any, ...]) -> Any:
     for name, value in zip(names, values, strict=True):
         object.__setattr__(instance, name, value)
     return instance
+
+
+def is_array_type(kind: Any) -> bool:
+    """Return whether an annotation is NumPy's `ndarray` or `NDArray`, without importing NumPy."""
+    origin = typing.get_origin(kind) or kind
+    name = getattr(origin, "__name__", "")
+    return getattr(origin, "__module__", "").startswith("numpy") and name in ("ndarray", "NDArray")

@@ -2,7 +2,9 @@
 
 from datetime import timedelta
 
+import msgspec
 import numpy as np
+import numpy.typing as npt
 import pytest
 
 from moldau.streams import App, TaskFailed, TestDriver
@@ -33,3 +35,35 @@ def test_a_processor_may_emit_an_array_but_not_store_it():
     assert driver.read("out")[0].value == b'[0.0,"Infinity"]'
     with pytest.raises(TaskFailed, match=r"convert it with \.tolist"):
         driver.send("in", 1, key="a")
+
+
+class Embedded(msgspec.Struct):
+    id: str
+    vector: npt.NDArray[np.float32]
+
+
+def test_a_declared_array_is_read_back_from_state():
+    def embed(text: str) -> Embedded:
+        return Embedded(text, np.array([0.5, np.nan], np.float32))
+
+    def vector(row: Embedded) -> np.ndarray:
+        return row.vector * 2
+
+    app = App("app")
+    vectors = app.stream("texts", value=str).map(embed).deduplicate("id", within=timedelta(hours=1)).map(vector)
+    vectors.merge(app.stream("more", value=np.ndarray)).map(lambda array: array[:1] + 1, value=np.ndarray).to("out")
+    driver = TestDriver(app)
+    driver.send("texts", "a")
+    driver.restart()
+    driver.advance(timedelta(minutes=1))
+    assert [record.json() for record in driver.read("out")] == [[2.0]]
+    with pytest.raises(TaskFailed, match="expected an array of numbers"):
+        driver.send("more", b'{"a": 1}')
+
+
+def test_a_function_that_returns_one_array_for_many_records_needs_the_type_of_a_result():
+    async def embed(texts: list[str]) -> np.ndarray:
+        return np.ones((len(texts), 2))
+
+    with pytest.raises(TypeError, match=r"value=list\[float\] for a matrix"):
+        App("app").stream("texts", value=str).map_batches(embed)
