@@ -97,9 +97,7 @@ def foreign_class_tests() -> list[tuple[str, int, str]]:
 def test_only_a_kinds_own_modules_test_its_class() -> None:
     """If this fails, ask a member of `OperatorNode` instead, or add a member with a safe default."""
     unexpected = [
-        f"{file}:{line} {name}"
-        for file, line, name in foreign_class_tests()
-        if name not in EXCEPTIONS.get(file, ())
+        f"{file}:{line} {name}" for file, line, name in foreign_class_tests() if name not in EXCEPTIONS.get(file, ())
     ]
     assert unexpected == []
 
