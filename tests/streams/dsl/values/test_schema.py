@@ -24,7 +24,7 @@ def test_structs_and_plain_values_get_their_field_types() -> None:
     assert list(value_type(Row).schema.values()) == kinds
     assert value_type(str).schema == {"value": FieldType.STR}
     with pytest.raises(TypeError, match=r"msgspec\.Struct"):
-        value_type(list)
+        value_type(set)
 
 
 @pytest.mark.parametrize(
