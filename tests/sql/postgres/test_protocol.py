@@ -1,5 +1,7 @@
 """Checks logins, sessions and limits of the PostgreSQL port, with a backend that runs no SQL."""
 
+import os
+import select
 import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor
@@ -427,5 +429,7 @@ def test_a_query_sees_and_ends_only_the_sessions_of_its_user(url, backend, clien
         backend.requests = None
         assert [activity.usename for activity in backend.jobs[0].sessions.activities] == ["ada", "ada"]
         assert foreign.execute("query").fetchone() == (1,)
-        with pytest.raises(errors.AdminShutdown):
-            own.execute("query")
+        # A further query could be answered by a TCP reset, which hides the message from psycopg.
+        assert select.select([own], [], [], 30)[0]
+        assert errors.AdminShutdown.sqlstate.encode() in os.read(own.fileno(), 4096)
+        own.close()
