@@ -72,7 +72,6 @@ class ReplayEngine(StreamEngine):
         self._since = since
         self.newest: dict[Step, int] = {}  # the highest stream time that each step in `since` has received
         self.admitted = self._admitted
-        self.handover.holds_reports = False
 
     def runs(self, step: Step) -> bool:
         return step in self._running

@@ -7,17 +7,12 @@ Rows are handed over in memory if this process owns their partition. The topic i
   carries the rest of a large step to the next commits.
 - A row may be too large for the changelog. The topic rejects it while it can still be reported and skipped.
 
-The input of a lookup always goes through its topic. Its progress would be a record from each sender to each partition.
-If this process owns the partition, only the last of these records is written, and the others wait in memory until it is
-read. They are not needed after a restart or a rebalance, because the senders then repeat their progress.
-
 The engine's caller looks up the end offsets of the `unknown_ends`, and passes them to `expect`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from functools import partial
+from collections.abc import Iterable, Mapping
 from typing import Any, Protocol, cast
 
 import numpy as np
@@ -31,7 +26,6 @@ from moldau.streams.state.size_limit import SizeLimit
 
 _MEMORY_SHARE = 8  # One commit may hand over this fraction of the memory for state.
 _LIMIT_MIN_BYTES = 4 << 20
-_HELD_REPORTS = 64  # A partition that lags by more commits than this gets all progress records.
 
 
 class Receiver(Protocol):
@@ -55,9 +49,6 @@ class Handover:
         self.unread: dict[Partition, int | None] = {}
         self._is_reset = False  # whether all end offsets are unknown
         self._write = write
-        self.holds_reports = True  # false if `write` does not tell the offsets of records
-        # For each owned partition that is never bypassed: its held reports, by the offset of the written record.
-        self.held: dict[Partition, dict[int, Any]] = {}
 
     def local(self, topic: str) -> set[int]:
         """Return the partitions of a repartition topic that take their rows and progress in memory now."""
@@ -109,15 +100,6 @@ class Handover:
         if (topic, partition) in self.owned:
             self.unread[topic, partition] = None
 
-    def write_progress(self, topic: str, partition: int, records: Sequence[bytes], report: Any) -> None:
-        """Write the progress records of several senders. The receiver may find `report` in `held` instead."""
-        held = self.held.get((topic, partition))
-        if held is None or len(held) >= _HELD_REPORTS or len(records) == 1:
-            for record in records:
-                self.write(topic, None, record, partition)
-        else:
-            self._write(topic, None, records[-1], None, partition, None, partial(_hold, held, report))
-
     def count(self, frame: pl.DataFrame) -> None:
         """Count a frame that a stage has received against this commit's memory limit."""
         self.used_bytes += int(frame.estimated_size())
@@ -132,12 +114,9 @@ class Handover:
         if place[0] in self.receivers:
             self.owned.add(place)
             self.unread[place] = None
-        elif self.holds_reports:
-            self.held[place] = {}
 
     def released(self, place: Partition) -> None:
         self.owned.discard(place)
-        self.held.pop(place, None)
         self.unread.pop(place, None)
 
     def unknown_ends(self) -> list[Partition]:
@@ -153,7 +132,3 @@ class Handover:
         self.unread = {
             place: end for place, end in self.unread.items() if end is None or positions.get(place, -1) < end
         }
-
-
-def _hold(held: dict[int, Any], report: Any, offset: int) -> None:
-    held[offset] = report

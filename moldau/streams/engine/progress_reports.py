@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from moldau.streams.dsl.plan import InputPlan
 from moldau.streams.engine.handover import Handover
@@ -54,20 +54,21 @@ class ProgressReporter:
         if not news:
             return
         self.sent.update(news)
-        report = ProgressReport.of(self._input, self._senders, news, self._offsets)
         if local := self._handover.local(self._topic):
             self._handover.has_delivered = True
+            report = ProgressReport.of(self._input, self._senders, news, self._offsets)
             self._handover.receivers[self._topic].report(local, report)
         if remote := [target for target in range(self._targets) if target not in local]:
-            records = [self._encoded(sender, time) for sender, time in news.items()]
-            for target in remote:
-                self._handover.write_progress(self._topic, target, records, report)
+            for sender, time in news.items():
+                self._write(sender, time, remote)
 
-    def _encoded(self, sender: int, progress: TimeProgress) -> bytes:
+    def _write(self, sender: int, progress: TimeProgress, targets: Sequence[int]) -> None:
         offsets = [(*place, offset) for place, offset in self._offsets.get(sender, {}).items()]
         message = ShuffleProgress(self._input, sender, self._senders, progress[:4], offsets)
         message.read_ms = None if progress.read_ms == UNKNOWN else progress.read_ms
-        return shuffle_format.encode(message)
+        data = shuffle_format.encode(message)
+        for target in targets:
+            self._handover.write(self._topic, None, data, target)
 
     def _is_news(self, sender: int, progress: TimeProgress) -> bool:
         """Return whether a sender's progress has changed enough to be sent."""

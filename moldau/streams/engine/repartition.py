@@ -85,10 +85,11 @@ class StreamTimeBroadcaster:
         if local := self._handover.local(self._topic):
             self._handover.has_delivered = True
             self._handover.receivers[self._topic].report(local, news, self._sources)
-        if remote := [target for target in range(self._targets) if target not in local]:
-            records = [encode_time(partition, self._sources, time) for partition, time in news.items()]
-            for target in remote:
-                self._handover.write_progress(self._topic, target, records, (news, self._sources))
+        for partition, time in news.items() if len(local) < self._targets else ():
+            message = encode_time(partition, self._sources, time)
+            for target in range(self._targets):
+                if target not in local:
+                    self._handover.write(self._topic, None, message, target)
 
     def _is_news(self, partition: int, progress: TimeProgress, groups: Sequence[Grouping]) -> bool:
         """Return whether a partition's progress must be sent, and remember it as sent."""

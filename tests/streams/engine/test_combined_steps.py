@@ -7,7 +7,7 @@ from datetime import timedelta
 import msgspec
 import pytest
 
-from moldau.streams import App, TestDriver, col, count, record_timestamp, running, session, sliding, tumbling
+from moldau.streams import App, TestDriver, count, record_timestamp, running, session, sliding
 from moldau.streams.engine.stages import operator_stage
 from moldau.streams.execution.work_budget import WorkBudget
 
@@ -135,21 +135,3 @@ def test_a_function_that_becomes_slow_gets_few_rows_before_the_commit_may_end():
     put_events(driver, random.Random(2), 400, 200)
     driver.run()
     assert (sizes[0] <= 16, sum(sizes)) == (True, 200)
-
-
-@pytest.mark.parametrize("table", ["topic", "computed"])
-def test_a_lookup_writes_one_progress_record_for_each_partition_and_passes_on_all_progress(table):
-    app = App("app")
-    rows = app.table("other", value=Event)
-    joined = app.stream("events", value=Event, idle=None).join(
-        rows if table == "topic" else rows.filter(col("id") > 0), on="user", prefix="other_", how="left", name="join"
-    )
-    joined.group_all().window(tumbling(SECOND)).aggregate("counts", n=count()).to("out")
-    driver = TestDriver(app, partitions=PARTITIONS)
-    for at in 0, 1000, 2000:
-        driver.read("app-join-repartition")
-        for partition in range(PARTITIONS):
-            driver.put("events", Event("ann", 1), partition=partition, at=at)
-        driver.run()
-    assert 0 < len(driver.read("app-join-repartition")) <= 2 * PARTITIONS  # the rows, and the progress
-    assert [record.json()["n"] for record in driver.read("out")] == [PARTITIONS, PARTITIONS]

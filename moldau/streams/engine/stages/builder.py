@@ -57,7 +57,7 @@ class StageBuilder:
         engine = self._engine
         plan = self._repartitioned.get(topic)
         if isinstance(plan, JoinPlan):
-            return JoinStage(plan, self._joining(plan), self.flow(plan.step, topic), engine.handover)
+            return JoinStage(plan, self._joining(plan), self.flow(plan.step, topic))
         if plan is None:
             return JoinTableStage(topic, engine.join_tables) if engine.is_replayed(topic) else self._source(topic)
         stage = MergeStage(self.table(plan), engine.handover) if isinstance(plan, TablePlan) else self.operator(plan)

@@ -24,11 +24,10 @@ from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.plan import JoinPlan
 from moldau.streams.dsl.topology import steps
-from moldau.streams.engine.handover import Handover
 from moldau.streams.engine.join_tables import JoinTables
 from moldau.streams.engine.joins import StreamTableJoin
 from moldau.streams.engine.stages.stage import Logs, Stage
-from moldau.streams.engine.stages.time_records import HeldTimes, progress_by_partition, without_time_records
+from moldau.streams.engine.stages.time_records import progress_by_partition, without_time_records
 from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.errors import StateMismatch
 from moldau.streams.execution.error_handling import (
@@ -41,13 +40,11 @@ from moldau.streams.state.time_progress import UNKNOWN
 class JoinStage(Stage):
     """Joins the repartitioned records of a stream with a table, and runs the steps after the join."""
 
-    def __init__(self, plan: JoinPlan, joining: StreamTableJoin, flow: Subtopology, handover: Handover) -> None:
+    def __init__(self, plan: JoinPlan, joining: StreamTableJoin, flow: Subtopology) -> None:
         super().__init__([flow])
         left = next(step for _, step in steps([plan.root]) if plan.step in step.next)
         self._name = plan.what.name
         self._joining = joining
-        self._topic = plan.repartition
-        self._handover = handover
         self._flow = flow
         self._value = left.value
         self._left = ValueSerde(left.value)
@@ -70,7 +67,7 @@ class JoinStage(Stage):
 
     def feed(self, owners: Owners, records: RecordColumns) -> None:
         """Decode repartitioned stream records, join them, and run the later steps on the results."""
-        records, owners = without_time_records(records, owners, self._times, self._held)
+        records, owners = without_time_records(records, owners, self._times)
         if not len(records):
             return
         carried = [decode_join_record(value or b"") for value in records.values]
@@ -111,9 +108,6 @@ class JoinStage(Stage):
         offsets = np.asarray([record.offset for record in carried], np.int64)
         for matched in self._joining.matched(batch, rejections, owners):
             self._flow.run(matched, rejections, owners, (partitions, offsets))
-
-    def _held(self, partition: int) -> HeldTimes:
-        return self._handover.held.get((self._topic, partition), {})
 
     def commit(self, now_ms: int) -> None:
         """Pass the event-time progress to the join and the steps after it, and commit their work."""

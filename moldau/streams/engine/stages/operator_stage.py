@@ -159,13 +159,10 @@ class OperatorStage(Stage):
 
     def feed(self, owners: Owners, records: RecordColumns) -> None:
         values = records.values
-        offsets = records.offsets.tolist()
         for partition, start, stop in runs(owners, len(values)):
             (times,) = self._times_of([partition])
-            held = self._handover.held.get((self.plan.repartition, partition), {})
-            for value, offset in zip(values[start:stop], offsets[start:stop], strict=True):
-                decode = _cached_message if len(value or b"") < _CACHED_BYTES else _message
-                message = held.pop(offset, None) or decode(value or b"")
+            for value in values[start:stop]:
+                message = (_cached_message if len(value or b"") < _CACHED_BYTES else _message)(value or b"")
                 if message.input not in self.plan.inputs:
                     raise StateMismatch(self.plan.what.name, "its repartition topic has records of a removed input")
                 if isinstance(message, ProgressReport):

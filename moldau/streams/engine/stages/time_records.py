@@ -2,25 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 
 from moldau.streams.aggregation.partial.internal_formats import SourceTimes
 from moldau.streams.columnar.owners import Owners, runs
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.state.time_progress import TimeProgress
 
-HeldTimes = dict[int, tuple[Mapping[int, TimeProgress], int]]  # the arguments of `SourceTimes.update`, by offset
-
 
 def without_time_records(
-    records: RecordColumns,
-    owners: Owners,
-    times: Mapping[int, SourceTimes],
-    held_of: Callable[[int], HeldTimes] = lambda _: {},
+    records: RecordColumns, owners: Owners, times: Mapping[int, SourceTimes]
 ) -> tuple[RecordColumns, Owners]:
     """Update each partition's `times` from the records that only report stream time. Return the other records.
 
-    The records that report stream time have a null key. `held_of` returns a partition's entry of `Handover.held`.
+    The records that report stream time have a null key.
     """
     if not records.keys.null_count():
         return records, owners
@@ -28,14 +23,12 @@ def without_time_records(
     keys = records.keys.to_list()
     values = records.values
     for partition, start, stop in runs(owners, len(keys)):
-        held = held_of(partition)
+        take = times[partition].take
         for place in range(start, stop):
-            if keys[place] is not None:
-                with_key.append(place)
-            elif held and (report := held.pop(records.offsets.item(place), None)):
-                times[partition].update(*report)
+            if keys[place] is None:
+                take(values[place] or b"")
             else:
-                times[partition].take(values[place] or b"")
+                with_key.append(place)
     return records.only(with_key), owners if isinstance(owners, int) else owners[with_key]
 
 
