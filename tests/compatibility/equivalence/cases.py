@@ -57,14 +57,17 @@ class Step(NamedTuple):
         )
 
     @property
+    def is_unordered(self) -> bool:
+        """Whether this is a merge without order, which interleaves its inputs as they happen to be buffered."""
+        return self.options.get("ordered") is False
+
+    @property
     def depends_on_batches(self) -> bool:
         """Whether it matters how an earlier step cuts its results into batches, which is not defined.
 
-        A merge without order interleaves its inputs by batch. A ranking takes its timestamps from the rows that remain
-        after each batch was filtered.
+        A ranking takes its timestamps from the rows that remain after each batch was filtered.
         """
-        is_ranking = self.options.get("order") == "value" or self.options.get("query") == "first_row"
-        return is_ranking or self.options.get("ordered") is False
+        return self.options.get("order") == "value" or self.options.get("query") == "first_row"
 
     @property
     def is_timeless(self) -> bool:
@@ -136,12 +139,15 @@ def generate(kind: str, seed: int, partitions: int) -> Case:
     # Before a function, a processor pauses after its first result. Due wall-clock timers then overtake waiting records.
     if ending == "function" and any(step.options.get("timers") in ("wall", "both") for step in steps):
         ending = "output"
+    in_memory = random.choice(["all", "all", "odd", "none"])
+    if steps[0].is_unordered:
+        in_memory = "all"
     return Case(
         steps=steps,
         ending=ending,
         partitions=partitions,
         partitioned_by_key=partitioned_by_key,
-        in_memory=random.choice(["all", "all", "odd", "none"]),
+        in_memory=in_memory,
         strict_clock=random.random() < 0.5,
         spills=random.random() < 0.1,
         handover=random.randint(1, count - 2),
@@ -155,6 +161,8 @@ def _chain(random: Random, kind: str, length: int) -> list[Step]:
         kinds = [kind, *random.choices(list(STEPS), k=length - 1)]
         random.shuffle(kinds)
         steps = [_step(random, name, is_first=number == 0) for number, name in enumerate(kinds)]
+        if length > 1 and any(step.is_unordered for step in steps):
+            continue
         if not any(step.is_updating for step in steps[:-1]) and not any(step.depends_on_batches for step in steps[1:]):
             return [*steps[:-1], steps[-1]._replace(has_output=True)]
 
