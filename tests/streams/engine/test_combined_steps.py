@@ -7,7 +7,7 @@ from datetime import timedelta
 import msgspec
 import pytest
 
-from moldau.streams import App, TestDriver, count, record_timestamp, running, session, sliding
+from moldau.streams import App, TestDriver, col, count, record_timestamp, running, session, sliding
 from moldau.streams.engine.stages import operator_stage
 from moldau.streams.execution.work_budget import WorkBudget
 
@@ -135,3 +135,26 @@ def test_a_function_that_becomes_slow_gets_few_rows_before_the_commit_may_end():
     put_events(driver, random.Random(2), 400, 200)
     driver.run()
     assert (sizes[0] <= 16, sum(sizes)) == (True, 200)
+
+
+@pytest.mark.parametrize("has_lookup", [False, True])
+def test_a_merge_without_order_keeps_the_order_of_each_input_partition(has_lookup):
+    app = App("app")
+    merged = app.stream("events", value=Event).merge(other(app), ordered=False)
+    if has_lookup:
+        users = app.table("users", value=Event).filter(col("id") > 0)
+        merged = merged.join(users, on="user", prefix="user_", how="left", name="join")
+    merged.to("out")
+    driver = TestDriver(app, partitions=PARTITIONS)
+    chance = random.Random(1)
+    origins = {}
+    for number in range(300):
+        user = f"user{chance.randrange(6)}"
+        topic, partition = chance.choice(["events", "other"]), chance.randrange(PARTITIONS)
+        origins[number] = topic, partition, user
+        driver.put(topic, Event(user, number), key=user, partition=partition, at=chance.randrange(1000))
+        if number % 100 == 99:
+            driver.run()
+    ids = [record.json()["id"] for record in driver.read("out")]
+    # The sort is stable, so it keeps the order of the records with the same origin.
+    assert sorted(ids, key=origins.get) == sorted(origins, key=origins.get)
