@@ -48,7 +48,7 @@ class InputRows(NamedTuple):
         return InputRows(self.input, self.frame.filter(is_kept), owners, senders)
 
     def ranges(self, *, by_time: bool = False) -> Iterator[tuple[int, int, RowRange]]:
-        """Yield the owner, the sender and the rows of each such pair, in ascending order.
+        """Group the rows by owner and sender, and yield each pair with its rows, in ascending order.
 
         The rows of a pair keep their order. With `by_time`, they are sorted by stream time.
         """

@@ -63,7 +63,7 @@ class InputOffsets:
         return self._results[index]
 
     def has_reached(self, index: int, ends: Offsets, topics: Collection[str]) -> bool:
-        """Do `has_reached` for one input. The last result is kept, because all partitions ask the same."""
+        """Return whether one input has reached `ends` in `topics`. The answer is cached, as all partitions ask it."""
         test = self._last_test
         if test is None or test[0] is not ends or test[1] != topics or test[2] != index:
             test = self._last_test = ends, topics, index, has_reached(self.of_input(index), ends, topics)

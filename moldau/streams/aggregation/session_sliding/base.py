@@ -465,7 +465,7 @@ class DynamicWindows(Operator[State]):
     # Output.
 
     def _fail_result(self, results: list[Any], error: Exception) -> None:
-        """Report a result that could not be computed. It is a tuple from the key to the partition."""
+        """Report a result that could not be computed. `results` holds one tuple: the key first, the partition last."""
         self._context.fail(0, {GROUP_KEY: results[0][0], TASK: results[0][-1]}, self._explained(error))
 
     def _explained(self, error: Exception) -> Exception:

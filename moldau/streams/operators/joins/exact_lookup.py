@@ -81,7 +81,7 @@ class ExactRows(LookupPartition):
         return has_passed
 
     def save(self, stream: TimeProgress, added: int) -> TimeProgress:
-        """Do the same as the base class, and forget old lookups."""
+        """Store the waiting records, delete old versions and lookup times, and return the output's time progress."""
         time = super().save(stream, added)
         if expired := self._store.expire(max(time.closing - self._node.history_ms, UNKNOWN)):
             self._forgotten = max(self._forgotten, *(used for _, used in expired))

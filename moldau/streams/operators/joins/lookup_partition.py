@@ -122,7 +122,7 @@ class LookupPartition(PartitionState):
         self._awaited.append((len(rows.times), self._context.source_ends))
 
     def catch_up(self, _progress: InputProgress) -> None:
-        """Take note of how far the table has been read. Call this after its updates, and before any lookup."""
+        """Update the waits for the table's end offsets. Call this after the table's updates, and before any lookup."""
         if self._timelines is not None and self._times and RowHistory(self._context.store).clear(PRUNED_AT_ONCE):
             self._times = {}  # The unversioned rows of an older release are now deleted, so drop their times too.
             self._context.store.delete(_TIMES_KEY)
