@@ -369,6 +369,8 @@ class SinkConnector(Connector, ABC):
     skips_bad_records = True
     has_dead_letter_topic = False  # whether the records that it skips are kept
     reads_one_topic = False  # whether a partition and an offset identify a record
+    # Whether `moldau.revisions` is `apply`. The corrections for which `applies_revision` is false then have marks.
+    handles_revisions = False
     topic_ids: Mapping[str, str] = {}
     # The leader epochs of the current batch's records, by topic, partition and offset. Only records that were produced
     # after a restore or a promotion are listed, because only these can have the offsets of lost records.
@@ -405,6 +407,19 @@ class SinkConnector(Connector, ABC):
             topic: The topic that has the rows, before any transform.
         """
         del topic
+        return False
+
+    def applies_revision(self, record: SinkRecord) -> bool:
+        """Return whether the sink itself replaces or deletes the result that a record corrects.
+
+        With `moldau.revisions=apply`, the worker calls it for each record that has the header `moldau.revision`,
+        `moldau.retraction` or `moldau.early`. By default it returns False, and the worker adds the fields `_revision`
+        and `_retracted` to the value.
+
+        Args:
+            record: The record, after the transforms.
+        """
+        del record
         return False
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
@@ -518,6 +533,7 @@ _METHODS = (
     "tick",
     "finish",
     "takes_repeated_rows",
+    "applies_revision",
 )
 
 

@@ -181,6 +181,15 @@ class SinkSettings(_CommonSettings):
         "`skipped_repeated_rows`, unless the sink replaces rows by their key. The SQL sinks decide for each "
         "table.",
     )
+    revisions = Setting(
+        "moldau.revisions",
+        str,
+        "ignore",
+        allowed=["ignore", "apply"],
+        doc="What happens to the corrected results of a stream program. With `apply`, a sink that upserts replaces or "
+        "deletes the result. Other sinks add the fields `_revision` and `_retracted`. The defaults of 0.7 have "
+        "`apply`.",
+    )
 
     def topic_filter(self) -> Callable[[str], bool]:
         """Return a test of whether the sink reads a topic. Raise BadSettings if `topics.regex` is invalid."""

@@ -20,6 +20,7 @@ from moldau.connect.declared_views import NO_VIEW, SinkView
 from moldau.connect.log_keys import has_origin_key, log_header
 from moldau.connect.log_records import PARSED_HEADER, has_log_fields
 from moldau.connect.records import Offsets, RowRecords, Schema, SinkRecord
+from moldau.connect.revision_marks import RevisionMarks
 from moldau.connect.runtime.config import ConnectorConfig
 from moldau.connect.runtime.sink.change_columns import RunFinder
 from moldau.connect.runtime.sink.dead_letter_queue import Failure, FailureStage
@@ -31,7 +32,7 @@ from moldau.connect.runtime.sink.restored_types import RestoredTypes, needs_rest
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.chain import Chain
 from moldau.serialization.json_strings import marked_values, with_marks, with_renamed_marks
-from moldau.serialization.retractions import has_retraction
+from moldau.serialization.retractions import has_correction, has_retraction
 from moldau.serialization.wire_format import schema_topics
 
 if TYPE_CHECKING:
@@ -82,6 +83,7 @@ class SinkConversion:
     ) -> None:
         """Set up the conversion, including the restoring of types if the sink reads the types header."""
         self.views: Mapping[str, SinkView] = {}  # by topic
+        self.marks: RevisionMarks | None = None  # set if the sink handles the revisions of stream programs
         self._config = config
         self._chain = chain
         self._takes_rows = takes_rows and not chain
@@ -132,7 +134,21 @@ class SinkConversion:
         If this raises RegistryUnavailable, no transform has seen the batch yet, so the call can be repeated.
         """
         headers = all_headers(messages)
-        if messages and self._runs is not None:
+        if self.marks is None or not has_correction(headers):
+            return self._unmarked(messages, headers, after, groups)
+        # Without offsets, no fast path is used. Marks are added last, so that no transform removes or renames them.
+        batch = self._unmarked(messages, headers, {})
+        return batch._replace(records=self.marks.marked(batch.records))
+
+    def _unmarked(
+        self,
+        messages: Sequence[Message],
+        headers: Sequence[Headers],
+        after: Offsets,
+        groups: PartitionMessages | None = None,
+    ) -> SinkBatch:
+        """Convert a batch on the fastest path that applies, and leave out the repeated rows that the sink skips."""
+        if messages and after and self._runs is not None:
             with suppress(ConversionFailed):  # The code below finds the bad messages.
                 return SinkBatch(self._runs.records(messages, headers, after), messages)
         if self._repeated is None or not (skipped := self._repeated.skipped(messages, headers)):

@@ -35,6 +35,7 @@ from moldau.connect.connector import SinkConnector
 from moldau.connect.fingerprinting import FingerprintingSink
 from moldau.connect.origins import Origins
 from moldau.connect.records import RowRecords, TopicPartition
+from moldau.connect.revision_marks import RevisionMarks
 from moldau.connect.runtime.acls import require_sink_rights
 from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings
 from moldau.connect.runtime.mirrored_topics import require_not_mirrored
@@ -202,6 +203,7 @@ class SinkTask:
         sink.has_dead_letter_topic = self._settings.dead_letters is not None
         sink.require_new_topic = partial(require_new_topic, self._cluster, self._config.name)
         sink.reads_one_topic = len(self._settings.topics) == 1
+        sink.handles_revisions = self._settings.revisions == "apply"
         self._config.key_converter.exact_numbers = self._config.value_converter.exact_numbers = sink.exact_numbers
         self._sink = self._task.connector = sink
         self._delivery = SinkDelivery(sink, self._task, self._dead, self._target, self._tracer)
@@ -227,6 +229,8 @@ class SinkTask:
             self._conversion = SinkConversion(
                 self._config, chain, takes_rows=sink.takes_rows, tolerates=sink.skips_bad_records, repeated=repeated
             )
+            if sink.handles_revisions:
+                self._conversion.marks = RevisionMarks(sink.applies_revision)
             if isinstance(sink, ColumnarSink):
                 self._conversion.use_columns(sink.json_columns)
             if isinstance(sink, FingerprintingSink) and sink.views is not None:
