@@ -29,6 +29,7 @@ from moldau.connect.iceberg.values import (
 )
 from moldau.connect.log_records import OmissionWarnings, is_log_record
 from moldau.connect.records import SinkRecord
+from moldau.connect.revision_marks import MARK_SCHEMAS
 
 logger = logging.getLogger("moldau.connect")
 
@@ -78,6 +79,17 @@ class RowFitter:
             return pa.Table.from_batches([pa.RecordBatch.from_struct_array(cast_array(array, row)) for array in arrays])
         except ValueError:
             return None
+
+    def takes_marks(self) -> bool:
+        """Return whether the table has the columns for the marks of revisions, or can get them."""
+        if self._settings.adds_columns or (self._table.loaded is not None and self._has_marks()):
+            return True
+        self._table.refresh()  # A user may have added the columns, or another task may have created the table.
+        return self._table.loaded is None or self._has_marks()
+
+    def _has_marks(self) -> bool:
+        self._follow_schema()
+        return self._fields.keys() >= MARK_SCHEMAS.keys()
 
     def _follow_schema(self) -> None:
         schema = self._table.current.schema()

@@ -50,7 +50,7 @@ class IcebergSink(IcebergSettings, BatchingSink, FingerprintingSink, ColumnarSin
         from moldau.connect.columnar.json_columns import JsonColumns
         from moldau.connect.iceberg.writer import TableWriter
 
-        self._writer = TableWriter(self, self.clock)
+        self._writer = TableWriter(self, self.clock, has_marks=self.handles_revisions)
         self.json_columns = JsonColumns()
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
@@ -70,6 +70,9 @@ class IcebergSink(IcebergSettings, BatchingSink, FingerprintingSink, ColumnarSin
 
     def stored_records(self) -> Mapping[TopicPartition, LastRecord]:
         return {place: progress.last for place, progress in self._writer.progress.items() if progress.last}
+
+    def differences(self) -> str:
+        return self._writer.revision_problem
 
     def mark_lost(self, offsets: Offsets) -> None:
         self._writer.mark_lost(offsets)

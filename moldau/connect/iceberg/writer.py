@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 import uuid
 from collections.abc import Callable, Mapping, Sequence
@@ -20,11 +21,20 @@ from moldau.connect.iceberg.settings import IcebergSettings
 from moldau.connect.iceberg.table import Commit, SinkTable, TableChanged, translated_errors
 from moldau.connect.record_groups import by_origin, values_of
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
+from moldau.connect.revision_marks import RETRACTED_FIELD, REVISION_FIELD, SKIPPED_REVISIONS, needs_marks
 from moldau.connect.transforms.data import parsed
-from moldau.serialization.retractions import has_retraction, is_retraction
+from moldau.serialization.retractions import has_correction, has_retraction, is_retraction
+
+logger = logging.getLogger("moldau.connect")
 
 _NOT_AN_OBJECT = "its value is not an object; parse it, or wrap it with the HoistField transform"
-_RETRACTION = "it retracts an earlier result, but the sink only appends; write final results, or use the SQL sink"
+_RETRACTION = (
+    "it retracts an earlier result, but the sink only appends; set moldau.revisions=apply, or use the SQL sink"
+)
+_NO_MARK_COLUMNS = (
+    "The table %s has outdated results, because it cannot store revisions: "
+    f"add the columns {REVISION_FIELD} long and {RETRACTED_FIELD} boolean."
+)
 _EXPIRY_INTERVAL_S = 3600  # An expiry reads the manifest list of every snapshot, so not every commit has one.
 
 
@@ -38,7 +48,8 @@ class Progress(NamedTuple):
 class TableWriter:
     """Buffers and commits the records of one task. Methods that use the table may raise TargetUnavailable."""
 
-    def __init__(self, settings: IcebergSettings, clock: Callable[[], float]) -> None:
+    def __init__(self, settings: IcebergSettings, clock: Callable[[], float], *, has_marks: bool = False) -> None:
+        self._has_marks = has_marks  # whether the worker marks the corrections of stream programs
         self._settings = settings
         self._clock = clock
         self._name = settings.table_name
@@ -47,6 +58,7 @@ class TableWriter:
         self._fitter = RowFitter(self._table, settings)
         self._topic_ids: Mapping[str, str] = {}
         self._expiry_due_s = 0.0
+        self.revision_problem = ""  # why the table has missed a correction since the sink started
         self.clear()
 
     def clear(self) -> None:
@@ -88,11 +100,14 @@ class TableWriter:
                     f"{place.topic}-{place.partition} went back to offset {group[0].offset}: the topic was created "
                     "again or truncated. If this repeats, stop the connector and alter its offsets"
                 )
-        if has_retraction([record.headers for record in records]):
+        headers = [record.headers for record in records]
+        if not self._has_marks and has_retraction(headers):
             raise BadRecords({index: _RETRACTION for index, each in enumerate(records) if is_retraction(each.headers)})
         rows = values_of(records)
         with translated_errors(self._name):
-            if set(map(type, rows)) == {dict}:
+            if self._has_marks and has_correction(headers) and not self._fitter.takes_marks():
+                self._add_without_corrections(records)
+            elif set(map(type, rows)) == {dict}:
                 self._hold(self._fitter.fit(records, rows))
             else:
                 self._add_objects([replace(record, value=parsed(record.value)) for record in records])
@@ -115,6 +130,20 @@ class TableWriter:
     def _hold(self, rows: pa.Table) -> None:
         self._buffer.add(rows, self._table.current)
         self._settings.gauges["buffered_bytes"] = self._buffer.size
+
+    def _add_without_corrections(self, records: Sequence[SinkRecord]) -> None:
+        """Buffer the records that need no marks. Without its marks, a correction would count as a second result."""
+        indexes = [index for index, record in enumerate(records) if not needs_marks(record)]
+        try:
+            self._add_objects([replace(records[index], value=parsed(records[index].value)) for index in indexes])
+        except BadRecords as bad:
+            raise BadRecords({indexes[index]: why for index, why in bad.reasons.items()}) from None
+        if len(indexes) == len(records):
+            return
+        self._settings.counts[SKIPPED_REVISIONS] += len(records) - len(indexes)
+        if not self.revision_problem:
+            self.revision_problem = _NO_MARK_COLUMNS % self._name
+            logger.warning("%s skips revisions. %s", self._settings.name, self.revision_problem)
 
     def _add_objects(self, records: Sequence[SinkRecord]) -> None:
         """Buffer the records whose values are objects. Skip tombstones, and reject all other records."""

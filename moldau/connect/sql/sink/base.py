@@ -28,6 +28,7 @@ from moldau.connect.fingerprinting import FingerprintingSink, LastRecord
 from moldau.connect.log_records import OmissionWarnings
 from moldau.connect.records import Offsets, RowRecords, SinkRecord, TopicPartition
 from moldau.connect.retries import RetryPolicy
+from moldau.connect.revision_marks import MARK_SCHEMAS, SKIPPED_REVISIONS
 from moldau.connect.settings import Setting
 from moldau.connect.sql.address import Address
 from moldau.connect.sql.current_schema import CurrentSchemaSettings
@@ -172,6 +173,7 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
 
     def __init__(self, name: str, settings: Mapping[str, str]) -> None:
         self.interrupted = threading.Event()
+        self._has_delete_setting = "delete.enabled" in settings
         super().__init__(name, settings)
 
     @property
@@ -229,7 +231,7 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
         views: dict[str, SinkView] = {}
         self.views = None if self.reads_types_header is False else views
         options = replace(
-            self._sink_options(),
+            self._with_revisions(self._sink_options()),
             views=views,
             replica_mode=self.replica_mode,
             reads_json_strings_header=self.reads_types_header is not False,
@@ -270,6 +272,20 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
         self._lock_wait_ms = 0  # the lock timeout that is currently set on the connection
         self._rejections = 0  # the number of rejected records since the last commit
         self._rounded_columns: set[tuple[TableName, str]] = set()
+
+    def _with_revisions(self, options: SinkOptions) -> SinkOptions:
+        """Return the options with the rules for the corrections of a stream program."""
+        if not self.handles_revisions:
+            return options
+        if options.replaces_rows:
+            return replace(options, applies_retractions=not self._has_delete_setting)
+        if is_listed := options.is_written:
+            options = replace(options, is_written=lambda topic, field: field in MARK_SCHEMAS or is_listed(topic, field))
+        return replace(options, marks_revisions=True)
+
+    def applies_revision(self, record: SinkRecord) -> bool:
+        del record
+        return self._options.replaces_rows
 
     def interrupt(self) -> None:
         self.interrupted.set()
@@ -373,7 +389,7 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
 
     def differences(self) -> str:
         """Describe the known differences between the target tables and their sources."""
-        return self._writer.rows.wrong.describe()
+        return " ".join(filter(None, [self._writer.rows.wrong.describe(), *self._writer.revisions.problems.values()]))
 
     def mark_lost(self, offsets: Offsets) -> None:
         self._offsets.mark_lost(offsets)
@@ -492,6 +508,10 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
             self.counts[name] += count
             if warning := self._warnings.pop(name, None):
                 logger.warning("%s %s", self.name, warning)
+        if self._writer.counts[SKIPPED_REVISIONS]:
+            self._reminders.warn(
+                "%s skips revisions. %s", self.name, " ".join(self._writer.revisions.problems.values())
+            )
         self._report_changed_values()
         if self._writer.rows.logs.own.has_met_constraint or self._writer.rows.has_met_captured_rows:
             self._offsets.note_age(is_new=self._options.is_new)

@@ -22,6 +22,7 @@ from msgspec import structs
 
 from moldau.connect.change_runs import SOURCE_NAMES, ChangeRecords, ChangeRun, parts_of
 from moldau.connect.records import RowRecords, SinkRecord
+from moldau.connect.revision_marks import SKIPPED_REVISIONS
 from moldau.connect.sql.database import Database, TableName
 from moldau.connect.sql.sink.audit_rows import is_audit_row
 from moldau.connect.sql.sink.envelopes import (
@@ -35,7 +36,8 @@ from moldau.connect.sql.sink.envelopes import (
 )
 from moldau.connect.sql.sink.key_changes import NEW_KEY, OLD_KEY, KeyChanges
 from moldau.connect.sql.sink.options import SinkOptions
-from moldau.connect.sql.sink.row_changes import change_of
+from moldau.connect.sql.sink.revision_columns import RevisionColumns
+from moldau.connect.sql.sink.row_changes import HELD, change_of
 from moldau.connect.sql.sink.row_writer import OLD_ROW, RowWriter
 from moldau.connect.sql.sink.snapshots.gone_rows import GoneRows, is_captured
 from moldau.connect.sql.sink.tables import TargetTables, UnusableTable
@@ -43,7 +45,7 @@ from moldau.connect.sql.sink.wrong_copies import WrongCopies
 from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.changes.placeholder import Placeholder
 from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, find_mark
-from moldau.serialization.retractions import has_retraction, is_retraction
+from moldau.serialization.retractions import has_correction, has_retraction, is_retraction
 
 logger = logging.getLogger("moldau.connect")
 
@@ -61,6 +63,7 @@ class BatchWriter:
         self._placeholder = Placeholder(options.placeholder)
         wrong = WrongCopies(database, connector, self.counts)
         self.rows = RowWriter(database, options, self.tables, wrong, may_round=may_round)
+        self.revisions = RevisionColumns(options, self.tables, self.rows.primary_keys)
         self._key_changes = KeyChanges(database, self.tables, self.rows, connector)
         # The last change event that was applied by key, and the plain row or tombstone that it became.
         self._last_event: tuple[SinkRecord, SinkRecord] | None = None
@@ -290,29 +293,39 @@ class BatchWriter:
             self.counts["skipped_deletes"] += count - len(records)
         if options.insert_mode != "insert":
             records = list(map(self._without_placeholders, records))
-        if has_retraction(map(attrgetter("headers"), records)):
+        if options.marks_revisions and has_correction(map(attrgetter("headers"), records)):
+            self._write_marked(name, records)
+        elif has_retraction(map(attrgetter("headers"), records)):
             self._write_with_retractions(name, records)
         elif records:
             self.rows.write(name, records)
 
+    def _write_marked(self, name: TableName, records: Sequence[SinkRecord]) -> None:
+        """Append records, among which the corrections of a stream program have marks."""
+        storable = self.revisions.storable(name, records)
+        if len(storable) < len(records):
+            self.counts[SKIPPED_REVISIONS] += len(records) - len(storable)
+        if storable:
+            self.rows.write(name, storable)
+
     def _write_with_retractions(self, name: TableName, records: Sequence[SinkRecord]) -> None:
         """Write records, some of which retract an earlier result of a stream program.
 
-        A retraction is never stored. It deletes its row if deletes are enabled and the row still holds the retracted
+        A retraction is not stored. It deletes its row if the settings allow that and the row still holds the retracted
         result. Otherwise it is counted as skipped.
         """
-        options = self._options
+        deletes = self._options.deletes_retracted
         pending: list[SinkRecord] = []
         for record in records:
-            if not is_retraction(record.headers) or (options.deletes and change_of(options, record).fields is None):
+            if not is_retraction(record.headers) or (deletes and change_of(self._options, record).fields is None):
                 pending.append(record)
                 continue
             # Write the pending records first, because they may change the row that is checked next.
-            if options.deletes and pending:
+            if deletes and pending:
                 self.rows.write(name, pending)
                 pending = []
-            if options.deletes and self.rows.holds(name, record):
-                pending.append(structs.replace(record, value=None))
+            if deletes and self.rows.holds(name, record):
+                pending.append(structs.replace(record, headers=[*record.headers, HELD]))
             else:
                 self.counts["skipped_retractions"] += 1
         if pending:

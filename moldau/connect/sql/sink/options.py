@@ -69,7 +69,20 @@ class SinkOptions:
     replaces_nulls: bool = False
     reads_json_strings_header: bool = True
     hides_values: bool = False  # whether errors must not show the values of records
+    marks_revisions: bool = False  # whether the corrections of a stream program have marks, and are appended as rows
+    applies_retractions: bool = False  # whether a retraction deletes its row even if `deletes` is false
     views: Mapping[str, SinkView] = field(default_factory=dict)  # by topic; the worker updates it between batches
+
+    @property
+    def replaces_rows(self) -> bool:
+        """Whether a record replaces the row with its key, even if its other fields or its offset differ."""
+        has_key = self.pk_mode == "record_key" or (self.pk_mode == "record_value" and bool(self.pk_fields))
+        return has_key and self.insert_mode != "insert"
+
+    @property
+    def deletes_retracted(self) -> bool:
+        """Whether a retraction can delete a row."""
+        return (self.deletes or self.applies_retractions) and not self.marks_revisions
 
     def view_of(self, record: SinkRecord) -> SinkView:
         """Return the view that a record comes from, or NO_VIEW."""

@@ -23,6 +23,7 @@ from moldau.serialization.json_strings import marked_fields
 from moldau.serialization.retractions import is_retraction
 
 KAFKA_COLUMNS = ("__connect_topic", "__connect_partition", "__connect_offset")
+HELD = ("moldau.held", None)  # The sink adds this header to a retraction whose result it has found in the key's row.
 _REGROUPED = "If a program's group_by was edited, the topic mixes old and new keys: use a new topic and table"
 # A stream program writes \N for a null key, and adds a backslash to a real key that looks like this marker.
 _NULL_GROUP = re.compile(r"\\+N")
@@ -44,9 +45,10 @@ def change_of(options: SinkOptions, record: SinkRecord) -> RowChange:
         if not options.deletes:
             raise ValueError("the record has no value; set delete.enabled=true to delete the row with its key")
         return RowChange(None, key)
-    # A retraction withdraws one window's result. It deletes the row only if the primary key includes the window,
-    # because otherwise the row may by now hold another window's result.
-    if options.deletes and "window_start" in key and is_retraction(record.headers):
+    # A retraction withdraws one window's result. It deletes the row only if the primary key includes the window, or if
+    # the row was checked. Otherwise the row may by now hold another window's result.
+    is_retracted = record.headers and options.deletes_retracted and is_retraction(record.headers)
+    if is_retracted and ("window_start" in key or HELD in record.headers):
         return RowChange(None, key)
     if not isinstance(fields, dict):
         raise ValueError(_NO_FIELDS)

@@ -101,14 +101,13 @@ class Documents:
         settings = self._settings
         if isinstance(value, msgspec.Raw):
             value = msgspec.json.decode(value)
-        is_keyed = self._is_keyed(record)
+        is_keyed = self.is_keyed(record)
         if value is None:
             if settings.nulls == "fail":
                 raise Invalid("its value is null; set behavior.on.null.values to ignore or delete")
             if settings.nulls == "ignore" or record.key is None or not is_keyed:
                 return None
-            action = Action("delete", self._index(record, {}), _key_id(record.key), is_keyed=True)
-            return self._action_line(action, record, epoch), action
+            return self.deletion(record, epoch)
         if not isinstance(value, dict):
             raise Invalid("its value is not an object; use a converter that reads objects, or the transform HoistField")
         value = self._with_readable_times(record, value)
@@ -135,6 +134,11 @@ class Documents:
             source = b'{"doc":%b,"doc_as_upsert":true}' % source
         return b"%b\n%b" % (self._action_line(action, record, epoch), source), action
 
+    def deletion(self, record: SinkRecord, epoch: int) -> tuple[bytes, Action]:
+        """Return the line and the action that delete the document with the record's key."""
+        action = Action("delete", self._index(record, {}), _key_id(record.key), is_keyed=True)
+        return self._action_line(action, record, epoch), action
+
     def _with_readable_times(self, record: SinkRecord, value: dict[str, Any]) -> dict[str, Any]:
         """Rewrite a log record's time fields as ISO 8601 in UTC, keeping all their digits.
 
@@ -150,7 +154,7 @@ class Documents:
                 value = value | {field: f"{ISO_TIMESTAMP.format(millis).removesuffix('Z')}{finer_digits}Z"}
         return value
 
-    def _is_keyed(self, record: SinkRecord) -> bool:
+    def is_keyed(self, record: SinkRecord) -> bool:
         """Return whether the record's key is used as its document id."""
         if self._ignores_keys or record.topic in self._keyless:
             return False

@@ -27,6 +27,7 @@ from moldau.connect.web.elasticsearch.strict_mappings import StrictMappings
 from moldau.connect.web.endpoint import Endpoint, retry_after_s
 from moldau.connect.web.settings import secret_text
 from moldau.core.net.http_client import HttpResponse
+from moldau.serialization.retractions import is_retraction
 
 logger = logging.getLogger("moldau.connect")
 
@@ -66,6 +67,10 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
         appends = self.is_stream or self.generates_ids or "${timestamp}" in self.name_format
         return not (appends or self.ignores_keys or topic in self.keyless_topics)
 
+    def applies_revision(self, record: SinkRecord) -> bool:
+        """Return whether a correction reaches the document of its result, because both have the key as their id."""
+        return self.takes_repeated_rows(record.topic) and self._documents.is_keyed(record)
+
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
         self._documents.use_topic_ids(self.topic_ids)
         return super().open(partitions)
@@ -73,6 +78,13 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
     def encode(self, record: SinkRecord, part: int) -> tuple[bytes, Action] | None:
         """Encode a record as an Elasticsearch bulk action. Return None for an ignored tombstone."""
         epoch = self.history_epochs.get((*record.origin, record.offset), 0) if self.history_epochs else 0
+        if (
+            record.headers
+            and self.handles_revisions
+            and is_retraction(record.headers)
+            and self.applies_revision(record)
+        ):
+            return self._documents.deletion(record, epoch)
         encoded = self._documents.encode(record, part, epoch)
         if encoded is None:
             self.counts["ignored_tombstones"] += 1
