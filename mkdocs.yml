@@ -95,6 +95,7 @@ nav:
           - connect/iceberg.md
           - connect/http-sinks.md
       - Every connector:
+          - connect/revisions.md
           - connect/converters.md
           - connect/transforms.md
           - connect/cluster.md
