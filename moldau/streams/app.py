@@ -21,6 +21,7 @@ from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.stream import SourceTable, Stream, Table
 from moldau.streams.dsl.table_lookups import GlobalTable, table_source
 from moldau.streams.dsl.tables import read_table
+from moldau.streams.dsl.time_rules import DEFAULT_GRACE, time_rules_of
 from moldau.streams.dsl.topology import (
     AHEAD,
     ERRORS,
@@ -121,6 +122,7 @@ class App:
         key_type: KeyType = (),
         changes: str | None = None,
         renames: Sequence[DeclaredRename] = (),
+        late_records: str | None = None,
     ) -> Stream:
         """Read a topic as a stream of records.
 
@@ -139,8 +141,8 @@ class App:
                 The program then continues.
             partitioned_by_key: Whether the topic's producers partition by key as Kafka's Java client does. A join on
                 the record key then needs no repartitioning.
-            idle: A partition without new records for this long counts as idle, and windows close without waiting for
-                it. With None, a partition is never idle.
+            idle: A partition without new records for this long counts as idle, and timers fire without waiting for it.
+                With `moldau.await.quiet.partitions`, all results wait so long. With None, a partition is never idle.
             ahead: How far a record's time may be ahead of the wall clock. Windows drop records that are further ahead.
             repeated_rows: Whether to keep the rows that a capture connector sends again after a migration. Set it if
                 the program keeps only the latest value of each key. By default, these rows are dropped and counted.
@@ -153,6 +155,8 @@ class App:
             changes: With "debezium", the records are change events, as envelopes or flattened. The stream has the new
                 row of each insert and update, with the values of its primary key as the key.
             renames: The renames of columns, as for `table`.
+            late_records: A topic that receives the records that a step drops because of their time, as dead letters.
+                With `moldau.late.records.keep`, the default is "APP-late-records".
 
         Returns:
             The stream of the topic's records. Records without a value are dropped and counted; see `Stream.to` for how
@@ -176,6 +180,8 @@ class App:
         _check_errors(errors, dead_letters)
         check_key_format(key_format)
         check_changes(changes, declared, renames)
+        if late_records is not None and checked_name(late_records, "a topic") == topic:
+            raise ValueError(f"late_records must differ from {topic}, or a late record would be read again forever")
         times = None if idle is None else milliseconds(idle, "idle"), milliseconds(ahead, "ahead")
         source = SourceNode(
             checked_name(topic, "a topic"),
@@ -192,6 +198,7 @@ class App:
             changes,
             checked_renames(renames),
             checked_key_types(key_type),
+            late_records,
         )
         root = Step(source, declared, has_source_keys=True)
         self._roots.append(root)
@@ -368,7 +375,7 @@ class App:
         *,
         tables: Mapping[str, Stream] | None = None,
         functions: Mapping[str, Callable[..., Any]] | Sequence[Callable[..., Any]] = (),
-        grace: timedelta = timedelta(0),
+        grace: timedelta = DEFAULT_GRACE,
         name: str = "",
         file: str = "",
     ) -> Any:
@@ -382,7 +389,7 @@ class App:
             tables: Streams and tables of this app, by the names under which SQL reads them.
             functions: Python functions that SQL can call, as a list or by name. They need type annotations. In a join's
                 condition, a function must give the same result for the same arguments.
-            grace: How far records may be out of order in the streams that `tables` adds.
+            grace: The option `grace` of CREATE TABLE, for the streams that `tables` adds.
             name: The name of a final SELECT's stored state. The default is "query-N", so give a name if you may add or
                 reorder queries later.
             file: The name of the file that the text is from, for messages. A file cannot end with a SELECT.
@@ -457,6 +464,7 @@ class App:
 
         Raises:
             ValueError: The program has no input, or its steps do not fit together.
+            ConfigError: A setting of event time is not valid.
         """
         if not self._roots:
             raise ValueError(f"{self.name} reads nothing: it needs app.stream(...)")
@@ -469,6 +477,7 @@ class App:
             self._sql.complete(plan)
             plan.with_written_order = partial(self._with_written_order, self._sql)
         plan.lifespans = self._lifespans
+        plan.use_time_rules(time_rules_of(self.settings))
         return plan
 
     def run(

@@ -28,6 +28,7 @@ from moldau.streams.columnar.row_formats import row_format
 from moldau.streams.columnar.serde import ValueSerde, schema_id, to_json
 from moldau.streams.columnar.struct_mirror import StructMirror
 from moldau.streams.dsl.plan import ExecutionPlan
+from moldau.streams.dsl.time_rules import with_defaults
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS
 from moldau.streams.dsl.values.schema import value_type
 from moldau.streams.dsl.windows import milliseconds
@@ -43,7 +44,7 @@ from moldau.streams.engine.topic_formats import SchemaIds, TopicFormats, ValueEn
 from moldau.streams.execution.error_handling import Headers, OffsetCallback
 from moldau.streams.execution.stream_time import ClockMode, EngineClock
 from moldau.streams.execution.user_loop import UserLoop
-from moldau.streams.runtime.config import DEAD_LETTER_TIME, StreamsConfig, with_defaults
+from moldau.streams.runtime.config import DEAD_LETTER_TIME, StreamsConfig
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.memory_budget import MEMORY_BYTES, MemoryBudget
 from moldau.streams.state.snapshot_file import LoadedSnapshot

@@ -28,7 +28,15 @@ OLD = {
         "moldau.mirror.protect.local.tenants": False,
     },
     "SQL port": {"dialect": "duckdb"},
-    "stream program": {"moldau.dead.letters.timestamp": "record"},
+    "stream program": {
+        "moldau.dead.letters.timestamp": "record",
+        "moldau.late.records": "drop",
+        "moldau.grace.ms": 0,
+        "moldau.revise.bytes": 64 << 20,
+        "moldau.await.quiet.partitions": True,
+        "moldau.late.records.keep": False,
+    },
+    "SinkConnector": {"moldau.revisions": "ignore"},
     "S3Sink": {"timestamp.extractor": "Wallclock"},
 }
 PINNED = {
@@ -43,7 +51,15 @@ PINNED = {
             "moldau.mirror.protect.local.tenants": True,
         },
         "SQL port": {"dialect": "postgres"},
-        "stream program": {"moldau.dead.letters.timestamp": "failure"},
+        "stream program": {
+            "moldau.dead.letters.timestamp": "failure",
+            "moldau.late.records": "revise",
+            "moldau.grace.ms": 5000,
+            "moldau.revise.bytes": 256 << 20,
+            "moldau.await.quiet.partitions": False,
+            "moldau.late.records.keep": True,
+        },
+        "SinkConnector": {"moldau.revisions": "apply"},
         "S3Sink": {"timestamp.extractor": "Record"},
     },
 }
@@ -55,11 +71,13 @@ def effective_settings(name):
     broker = {key: row.default for key, row in options_of_node(given).items()}
     program = split_settings(Connection("", {}))[0]
     required = {"name": "lake", "connector.class": "S3Sink", "topics": "logs", "s3.bucket.name": "lake"}
-    sink = validate_config(required, WorkerSettings({})).make()
+    config = validate_config(required, WorkerSettings({}))
+    sink = config.make()
     return {
         "broker": broker,
         "SQL port": {"dialect": DEFAULTS["moldau.dialect"]} | supplied_settings(name, Part.SQL_PORT),
         "stream program": {key: getattr(program, row.field) for key, row in table(StreamsConfig).items()},
+        "SinkConnector": {"moldau.revisions": config.common.revisions},
         "S3Sink": {key: sink.settings[key] for key in declared(type(sink))},
     }
 

@@ -11,6 +11,7 @@ from moldau.cli.common.platform_file import InvalidPlatform, PartKind, PartSecti
 from moldau.cli.common.sql_files import is_sql_file, read_script
 from moldau.cli.platform.parts.messages import program_of, split_list
 from moldau.core.base.defaults import (
+    EVENT_TIME,
     NEW_DEFAULTS,
     NEWEST,
     SETTING,
@@ -108,15 +109,18 @@ def _program(section: Mapping[str, str]) -> _Choices:
     """Return a stream program's choices from its section and its code."""
     from moldau.cli.services.faust_apps import is_faust_app
     from moldau.cli.services.streams import load
+    from moldau.streams.dsl.timed_steps import may_miss_records
 
     program = program_of(section)
     if is_sql_file(program):
-        return _Choices([Part.PROGRAM], section.get(SETTING), [*section, *_sql_options(program)])
+        return _Choices([Part.PROGRAM], section.get(SETTING), [*section, *_sql_options(program), EVENT_TIME])
     if is_faust_app(program):
         return _Choices([], None, [])
     app = load(program)
     settings = {**app.settings, **section}
-    options = ["dead_letters"] if app.plan().dead_letters else []
+    plan = app.plan()
+    options = ["dead_letters"] if set(plan.dead_letters) - {plan.own_late_topic} else []
+    options += [EVENT_TIME] if plan.operators or any(map(may_miss_records, plan.steps)) else []
     return _Choices([Part.PROGRAM], settings.get(SETTING), [*settings, *options])
 
 

@@ -13,14 +13,15 @@ from itertools import takewhile
 import msgspec
 
 from moldau.client.model import PartitionKey, TopicDescription
-from moldau.client.pipeline.model import NodeState, PipelineError
+from moldau.client.pipeline.model import NodeState, PipelineError, RecordPosition
 from moldau.core.base.options import HIDDEN
 
 STATUS_PATH = "/status"  # the HTTP path of a program's or projection's report
 ACTIVITY_PATH = "/activity"  # the HTTP path of a Connect worker's report: a ConnectorActivity per connector
 
-# These reasons for dropping a record are not errors: tombstones, records without a join partner, and duplicates.
-EXPECTED_DROPS = frozenset({"null-value", "unmatched", "duplicate"})
+# These reasons for dropping a record are not errors: tombstones, records without a join partner, duplicates, and the
+# retractions that a processor does not get.
+EXPECTED_DROPS = frozenset({"null-value", "unmatched", "duplicate", "retracted"})
 
 NEEDS_DESCRIBE_CONFIGS = "The message is hidden: a connector's errors need DESCRIBE_CONFIGS on the cluster."
 _NEEDS_READ = "The message is hidden: it may quote a record, and viewing a record needs READ on its topic."
@@ -67,6 +68,15 @@ class ConnectorActivity(msgspec.Struct, frozen=True):
     tasks: list[TaskProgress] = []
 
 
+class MissedRecords(msgspec.Struct, frozen=True):
+    """The records that a step has dropped for one reason of time. `advice` has the cause, and the setting to change."""
+
+    reason: str = ""
+    count: int = 0
+    advice: str = ""
+    example: RecordPosition | None = None  # None for the result of an earlier step
+
+
 class TopologyStep(msgspec.Struct, frozen=True):
     """One step in a stream program's topology.
 
@@ -75,6 +85,9 @@ class TopologyStep(msgspec.Struct, frozen=True):
     step reads, joins or writes. `name` is the operator's name; a repartition has the name of the operator that it
     feeds. `watermark` is the event time in ms that the step's input has reached. `seconds` is the time spent in the
     step since the program last connected. `row_by_row` says why the step does not work on whole columns.
+
+    `view` is the SQL view to which a stateful step belongs. `missed` counts the records that the step has dropped since
+    the process started. `notes` say what the step does with revisions, and whether its size limit has ended them early.
     """
 
     kind: str = ""
@@ -88,6 +101,9 @@ class TopologyStep(msgspec.Struct, frozen=True):
     watermark: int | None = None
     seconds: float = 0.0
     row_by_row: str = ""
+    view: str = ""
+    missed: list[MissedRecords] = []
+    notes: list[str] = []
 
 
 class ColumnOrigin(msgspec.Struct, omit_defaults=True):
@@ -207,6 +223,10 @@ class ProgramReport(msgspec.Struct, frozen=True):
         def shown(topics: list[str]) -> list[str]:
             return list(filter(is_shown, topics))
 
+        def without_hidden_example(missed: MissedRecords) -> MissedRecords:
+            is_hidden = missed.example is not None and not is_shown(missed.example.topic)
+            return msgspec.structs.replace(missed, example=None) if is_hidden else missed
+
         return msgspec.structs.replace(
             self,
             steps=[
@@ -214,7 +234,7 @@ class ProgramReport(msgspec.Struct, frozen=True):
                     step.kind, step.text.replace(f" {step.topic}", f" {HIDDEN}", 1), step.parent, inputs=step.inputs
                 )
                 if step.topic in hidden
-                else step
+                else msgspec.structs.replace(step, missed=list(map(without_hidden_example, step.missed)))
                 for step in self.steps
             ],
             inputs=shown(self.inputs),
@@ -250,9 +270,20 @@ def combined_steps(reports: Sequence[ProgramReport]) -> list[TopologyStep]:
             watermark=min((step.watermark for step in same if step.watermark is not None), default=None),
             seconds=sum(step.seconds for step in same),
             row_by_row=max(step.row_by_row for step in same),
+            missed=_combined_missed([missed for step in same for missed in step.missed]),
+            notes=max((step.notes for step in same), key=len),
         )
         for same in zip(*alike, strict=True)
     ]
+
+
+def _combined_missed(reports: Sequence[MissedRecords]) -> list[MissedRecords]:
+    """Add up the counts of each reason."""
+    totals: dict[str, MissedRecords] = {}
+    for missed in reports:
+        earlier = totals[missed.reason].count if missed.reason in totals else 0
+        totals[missed.reason] = msgspec.structs.replace(missed, count=earlier + missed.count)
+    return list(totals.values())
 
 
 class ProjectionReport(msgspec.Struct, frozen=True):

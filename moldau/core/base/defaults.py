@@ -21,6 +21,7 @@ VARIABLE = "MOLDAU_DEFAULTS"
 SETS = ("0.6", "0.7")  # oldest first; the oldest has no rows, and applies if no set is chosen
 NEWEST = SETS[-1]
 SETTING_DOC = f"The set of defaults: {' or '.join(SETS)}. By default, that of the platform file or of {VARIABLE}."
+EVENT_TIME = "event time"  # In `NewDefault.needs`, this stands for a step of a stream program that depends on time.
 
 
 class Part(StrEnum):
@@ -29,6 +30,7 @@ class Part(StrEnum):
     BROKER = "broker"
     SQL_PORT = "SQL port"
     PROGRAM = "stream program"
+    SINK = "SinkConnector"
     S3_SINK = "S3Sink"
 
 
@@ -119,6 +121,65 @@ NEW_DEFAULTS = (
         why="A dead letter is kept for its topic's whole retention time, even if the failed record is old.",
         existing="Stored dead letters keep their timestamps. New ones have the record's timestamp in a header.",
         needs=("dead_letters",),
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.PROGRAM,
+        key="moldau.late.records",
+        old="drop",
+        new="revise",
+        why="A record that comes after its result revises that result, so the order of arrival does not matter.",
+        existing="State stays, and final results stay final. Readers of the outputs get more revisions.",
+        needs=(EVENT_TIME,),
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.PROGRAM,
+        key="moldau.grace.ms",
+        old="0",
+        new="5000",
+        why="A step without `grace` waits five seconds for its first result, so that few results need a revision.",
+        existing="State stays. A step with its own `grace` keeps it.",
+        needs=(EVENT_TIME,),
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.PROGRAM,
+        key="moldau.revise.bytes",
+        old="67108864",
+        new="268435456",
+        why="Each partition of a step has room for a day of results that can be revised.",
+        existing="The state directory and the changelogs can grow by this much for each partition of such a step.",
+        needs=(EVENT_TIME,),
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.PROGRAM,
+        key="moldau.await.quiet.partitions",
+        old="true",
+        new="false",
+        why="A partition that was read to its end delays no result. Only timers still wait for `idle`.",
+        existing="State stays. A processor that needs its records sorted by time must have a `grace`.",
+        needs=(EVENT_TIME,),
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.PROGRAM,
+        key="moldau.late.records.keep",
+        old="false",
+        new="true",
+        why="A record that a step drops because of its time is kept in the topic `APP-late-records`.",
+        existing="The program creates that topic, so it needs the rights that it has for its other internal topics.",
+        needs=(EVENT_TIME,),
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.SINK,
+        key="moldau.revisions",
+        old="ignore",
+        new="apply",
+        why="A sink that upserts applies a program's revisions. The others mark them, so that none is counted twice.",
+        existing="Stored rows stay. A sink that appends adds `_revision` and `_retracted` to corrected results only.",
     ),
     NewDefault(
         since="0.7",

@@ -1,12 +1,14 @@
 """Decides when a fixed window closes, is revised, expires and is deleted, for both aggregation engines.
 
-    open ---every partition has passed it-------------------------> final ---`keep`---> retired
-    open ---idleness---> revisable ---every partition has passed it---^
-                         revisable ---`revise_for` or `revise_bytes`-------------------> retired
+    open ---`closing`---> revisable ---`shown`---> final ---`keep`---> retired
+                          revisable ---a limit of `Timing`-----------> retired
 
-A window that closes only because its input is idle is "revisable": later records can still correct its result. A
-"retired" window is hidden, and its state is being deleted. When revisable windows exceed a limit, the oldest is retired
-first. Later records for it are counted as expired.
+The arrows name the times of `TimeProgress` that must pass the window. If late records revise, `shown` is the step's
+horizon. Otherwise only idle partitions keep it behind `closing`.
+
+Later records can still correct the result of a "revisable" window. A "retired" window is hidden, and its state is being
+deleted. When revisable windows exceed a limit, the oldest is retired first. Later records for it are counted as
+expired.
 
 These rules are the same for all aggregate functions. An engine only stores groups and computes results: see
 `WindowStore`.
@@ -78,6 +80,9 @@ class WindowStore(Protocol):
     def save_closing(self, window: int, closing: ClosedWindow | None) -> None:
         """Store the revision state of a closed window, or delete that state if `closing` is None."""
 
+    def shorten(self, time: int) -> None:
+        """Report that a limit has ended the revisions of the results up to an event time."""
+
     def retire(self, since: int, before: int) -> None:
         """Hide a range of windows at once. Their state is deleted later, by `delete_retired`."""
 
@@ -139,7 +144,7 @@ class WindowRules:
     def warn_expired(self, records: int, first_window: int, now_ms: int) -> None:
         self._warnings.warn(
             "table %s: %d records expired: their windows (the first begins at %d) can no longer be corrected. To "
-            "correct windows that closed while the input was idle, increase revise_for or revise_bytes in window()",
+            "correct them for longer, increase revise_for or revise_bytes in window()",
             self._name,
             records,
             first_window,
@@ -193,6 +198,7 @@ class WindowRules:
             for window in closings.expire(now_ms, before):
                 self._store.save_closing(window, None)
                 self._store.retire(window, window + 1)
+                self._store.shorten(self.result_time(window))
             self._emit_early(before, now_ms)
         if self._store.has_retired:
             self._in_pieces(self._store.delete_retired)
@@ -239,7 +245,7 @@ class WindowRules:
             self._has_emitted_early = True
 
     def _open(self, since: int, before: int) -> Iterable[int]:
-        """Yield the start times of the windows in a range, except those that were closed because the input was idle."""
+        """Yield the start times of the windows in a range, except those that are closed already."""
         return (window for window in self._store.starts(since, before) if window not in self._closings.revisable)
 
     def _keep_revisable(self, window: int, closing: ClosedWindow) -> None:

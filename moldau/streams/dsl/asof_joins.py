@@ -23,6 +23,7 @@ from moldau.streams.dsl.operator_traits import COPIED, TimeWait
 from moldau.streams.dsl.stateless import SelectNode
 from moldau.streams.dsl.stream_joins import JoinOptions, JoinSide, join_name, join_sides, keys_text
 from moldau.streams.dsl.tables import Register
+from moldau.streams.dsl.time_rules import DEFAULT_GRACE, Revisions, Timing
 from moldau.streams.dsl.topology import (
     TIMELESS,
     FilterNode,
@@ -49,22 +50,29 @@ _ROUNDING_MS = 1.01  # the tolerance for comparing times: timestamps are whole m
 class AsofJoinNode(OperatorNode):
     """Describes an as-of join, which pairs each left record with the nearest right record.
 
-    `order` holds the expression to compare for each side. `grace_ms` is None if results never become final.
+    `order` holds the expression to compare for each side. `timing` is None if results never become final.
     """
 
     sides: tuple[JoinSide, JoinSide]
     how: str
     order: tuple[Expr, Expr]
     comparison: str
-    grace_ms: int | None
+    timing: Timing | None
     history_ms: int
-    revise_bytes: int
     combine: Callable[[Any, Any], Any]
     # Says for each side whether the compared value must equal the record's timestamp. See `check_event_time`.
     checks_times: Sequence[bool]
 
     is_row_by_row = True
     field_origins = COPIED
+
+    @property
+    def grace_ms(self) -> int | None:
+        return None if self.timing is None else self.timing.grace_ms
+
+    @property
+    def revisions(self) -> Revisions | None:
+        return None if self.timing is None else Revisions(self.timing, takes_any_time=True)
 
     @property
     def shape(self) -> str:
@@ -104,13 +112,13 @@ def add_asof_join(
     how = options.how
     name = options.name
     grace = options.grace
-    revise_bytes = options.revise_bytes
     if how not in ("inner", "left"):
         raise ValueError(f"how must be 'inner' or 'left' in an as-of join, not {how!r}")
     if comparison not in _COMPARISONS:
         raise ValueError(f"comparison must be one of {', '.join(map(repr, _COMPARISONS))}, not {comparison!r}")
-    if not isinstance(revise_bytes, int) or revise_bytes < 0:
-        raise ValueError(f"revise_bytes must be a number of bytes, not {revise_bytes!r}")
+    timing = Timing.of(
+        DEFAULT_GRACE if grace is None else grace, options.revise_for, options.revise_bytes, waits=not left.is_updating
+    )
     if grace is not None and comparison.startswith("<"):
         raise ValueError(f"with comparison={comparison!r}, a match may arrive at any later time: remove grace=")
     if grace is not None and not (left.has_event_time and right.has_event_time):
@@ -128,7 +136,7 @@ def add_asof_join(
     ]
     value, combine = result_type(left.value, right.value, how, options.prefix)
     sides = join_sides(steps, options)
-    limits = None if grace is None else milliseconds(grace, "grace"), milliseconds(history, "history"), revise_bytes
+    limits = None if grace is None else timing, milliseconds(history, "history")
     node = AsofJoinNode(join_name(name, steps, register), sides, how, order, comparison, *limits, combine, checks_times)
     inputs = [
         OperatorInput(step, side.by, keeps_null_keys=True, is_timed=grace is not None)

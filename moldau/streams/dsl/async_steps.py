@@ -56,6 +56,7 @@ class AsyncNode(OperatorNode):
 
     shape = "records that wait for an async function"
     takes_row_keys = True
+    passes_records = True
     metadata = Metadata.PASSED
     remembers = Remembers.NOTHING
     lists_all_rows = False  # Its state may lack the rows from before an upgrade.

@@ -5,8 +5,8 @@ sliding windows and processing-time windows. If such a step follows a window or 
 named `NAME-final` until the window has closed. A table without windows has no final results, so it is rejected as an
 input.
 
-A window can also close because its input is idle. A record that arrives afterwards can then still change the result.
-The inserted step reports such a change as `ResultRevised`.
+A record that arrives afterwards can still change the result. If late records revise, the inserted step passes the new
+result to a processor, and drops it for the other steps. Otherwise it reports the change as `ResultRevised`.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from moldau.streams.dsl.operator_traits import COPIED, Remembers
+from moldau.streams.dsl.time_rules import TimeRules
 from moldau.streams.dsl.topology import AggregationNode, InputNode, OperatorInput, OperatorNode, Step, add_operator
 from moldau.streams.dsl.windows import DynamicWindow
 
@@ -24,6 +25,7 @@ class FinalResultsNode(OperatorNode):
     """Passes each result on once, when its window has closed. `reader` is the name of the step that follows."""
 
     reader: str
+    passes_revisions: bool = False
 
     shape = "results that are not final yet"
     is_row_by_row = True
@@ -31,11 +33,24 @@ class FinalResultsNode(OperatorNode):
     emits_final_results = True
     field_origins = COPIED
 
+    @property
+    def awaits_idle(self) -> bool:
+        return not self.passes_revisions
+
+    def time_note(self, rules: TimeRules) -> str:
+        if not rules.revises:
+            return ""
+        if self.passes_revisions:
+            return f"{self.reader} gets a revised result as a further record, so a sum must check ctx.is_revision"
+        return f"{self.reader} keeps each first result; a revision is dropped and counted as revised"
+
     def __str__(self) -> str:
         return f"wait {self.name}: until results are final"
 
 
-def final_results(step: Step, reader: str, register: Callable[[str], None], index: int = 0) -> Step:
+def final_results(
+    step: Step, reader: str, register: Callable[[str], None], index: int = 0, *, passes_revisions: bool = False
+) -> Step:
     """Return a step that emits only the final results of `step`, and therefore no retractions.
 
     `reader` names the step that will read the results. `index` says which input of `reader` gets them. Raise ValueError
@@ -51,7 +66,7 @@ def final_results(step: Step, reader: str, register: Callable[[str], None], inde
     name = f"{reader}-final" + (f"-{index + 1}" if index else "")
     register(name)
     sent = OperatorInput(step, keeps_null_keys=True, is_timed=False)
-    return add_operator(FinalResultsNode(name, reader), step.value, [sent], is_updating=False)
+    return add_operator(FinalResultsNode(name, reader, passes_revisions), step.value, [sent], is_updating=False)
 
 
 def aggregation_input(step: Step, what: AggregationNode, register: Callable[[str], None]) -> Step:

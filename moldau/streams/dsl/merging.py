@@ -45,6 +45,7 @@ class DeduplicationNode(OperatorNode):
     within_ms: int
 
     is_row_by_row = True
+    passes_records = True
     remembers = Remembers.EFFECTS
     selectors = ()
     field_origins = COPIED

@@ -17,6 +17,8 @@ from moldau.streams.dsl.faust_changelog import FaustChangelog
 from moldau.streams.dsl.row_metadata import check_clock_timestamps
 from moldau.streams.dsl.sent_results import SentPlan, sent_plans
 from moldau.streams.dsl.table_lookups import insert_memory
+from moldau.streams.dsl.time_rules import TimeRules
+from moldau.streams.dsl.timed_steps import later_steps, may_miss_records, revisions_of
 from moldau.streams.dsl.topology import (
     REGISTRY_FORMATS,
     AggregationNode,
@@ -135,6 +137,8 @@ class ExecutionPlan:
         self.lifespans: Sequence[Lifespan] = ()
         self.sql_stages: set[str] = set()  # names of the stages that SQL queries added
         self.views: Sequence[ViewDeclaration] = ()  # the materialized views, without their program and topic ids
+        self.sql_views: Mapping[str, str] = {}  # by stage name: the view or query to which it belongs
+        self.time_rules = TimeRules()
         self.sql_texts: dict[str, list[str]] = {}  # by stage name: the `Translation.texts` of its SQL query
         self.reordered_queries: dict[str, list[str]] = {}  # the texts of SQL queries with rearranged joins, by name
         self.written_order: Sequence[str] = ()  # the SQL queries that are told to join in the order of FROM
@@ -189,6 +193,12 @@ class ExecutionPlan:
             self.joins = {}
             self.operators = {}
             self._add_stages()
+
+    def use_time_rules(self, rules: TimeRules) -> None:
+        """Apply the program's rules of event time to all steps. Call this before creating an engine."""
+        self.time_rules = rules
+        for revisions in filter(None, map(revisions_of, self.steps)):
+            revisions.timing.rules = rules
 
     def stored_name(self, name: str) -> str:
         """Return the name under which a step stores its state."""
@@ -334,8 +344,19 @@ class ExecutionPlan:
 
     @property
     def dead_letters(self) -> list[str]:
-        topics = (self.stream_of(root).dead_letters for roots in self.sources.values() for root in roots)
-        return list(dict.fromkeys(filter(None, topics)))
+        """The topics for records that fail, and for those that are dropped because of their time."""
+        sources = [self.stream_of(root) for roots in self.sources.values() for root in roots]
+        topics = [topic for source in sources for topic in (source.dead_letters, source.late_records)]
+        return list(dict.fromkeys(filter(None, [*topics, self.own_late_topic])))
+
+    @property
+    def own_late_topic(self) -> str | None:
+        """The topic that the program creates for the late records of inputs without `late_records`, if it needs one."""
+        if self.time_rules.keeps_late:
+            for root in (root for root in self._roots if self.stream_of(root).late_records is None):
+                if any(map(may_miss_records, later_steps(root))):
+                    return f"{self.app}-late-records"
+        return None
 
     @property
     def formats(self) -> list[tuple[str, str, ValueType]]:
@@ -460,5 +481,18 @@ class ExecutionPlan:
         else:
             return []
         if repartition in self.joining_topics:
-            return [f"through {repartition}, {kept}"]
-        return [f"in memory, or between processes through {repartition}", kept] if repartition else [kept]
+            notes = [f"through {repartition}, {kept}"]
+        else:
+            notes = [f"in memory, or between processes through {repartition}", kept] if repartition else [kept]
+        return [*notes, *filter(None, [self.time_note(step)])]
+
+    def time_note(self, step: Step) -> str:
+        """Return what a user must know about a step's revised or late input, or ""."""
+        return step.what.time_note(self.time_rules) if isinstance(step.what, OperatorNode) else ""
+
+    def runs_in_step(self, topic: str) -> bool:
+        """Return whether the tasks of a topic all get the same times, and say that they are idle whenever they can.
+
+        Such a task's idleness says nothing about whether it has caught up with the others.
+        """
+        return not self.time_rules.awaits_quiet and topic not in self.sources

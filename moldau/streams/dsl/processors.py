@@ -57,6 +57,14 @@ class Context(Protocol[S]):
         """The timestamp of the record, or the time for which the timer was set, in milliseconds."""
 
     @property
+    def is_late(self) -> bool:
+        """Whether the record comes after a newer one of its key. A key without state and timers has no past."""
+
+    @property
+    def is_revision(self) -> bool:
+        """Whether the record replaces a result that the function has already received, such as a window's."""
+
+    @property
     def timer(self) -> str | None:
         """The name of the timer that fires; None for a record."""
 
@@ -122,6 +130,7 @@ class ProcessNode(OperatorNode):
     ttl_ms: int | None
     emits: bool
     migrate: Migrations | None = None
+    grace_ms: int = 0
 
     decodes_source_json = True
     remembers = Remembers.EFFECTS
@@ -131,6 +140,10 @@ class ProcessNode(OperatorNode):
     @property
     def shape(self) -> str:
         return f"the state of a processor by {self.by}"
+
+    @property
+    def awaits_idle(self) -> bool:
+        return self.on_timer is not None
 
     @property
     def selectors(self) -> Iterable[Any]:
@@ -155,6 +168,7 @@ def add_processor(
     value: Any,
     ttl: timedelta | None,
     migrate: Migrations | None,
+    grace: timedelta,
 ) -> Step:
     """Check the arguments of `Grouped.process`, add a processor that reads `groups`, and return its step."""
     checked_name(name, "a processor")
@@ -174,14 +188,21 @@ def add_processor(
     if any(group.window is not None for _, group in groups):
         raise ValueError(f"{name}: process() does not support windows; use a timer")
     ttl_ms = None if ttl is None else milliseconds(ttl, "ttl", 1)
+    grace_ms = milliseconds(grace, "grace")
     first = groups[0][1]
     by = ", ".join(map(repr, first.by.values())) or "key"
     kinds = list(first.kinds.values())
-    node = ProcessNode(name, by, kinds, on_record, on_timer, state, ttl_ms, value is not None, migrate or None)
-    is_timed = on_timer is not None or ttl is not None
+    node = ProcessNode(
+        name, by, kinds, on_record, on_timer, state, ttl_ms, value is not None, migrate or None, grace_ms
+    )
+    is_timed = on_timer is not None or ttl is not None or grace_ms > 0
     result = value_type(bytes if value is None else value)
     inputs = [
-        OperatorInput(final_results(step, name, register, index), list(group.by.values()), is_timed=is_timed)
+        OperatorInput(
+            final_results(step, name, register, index, passes_revisions=True),
+            list(group.by.values()),
+            is_timed=is_timed,
+        )
         for index, (step, group) in enumerate(groups)
     ]
     register(name)

@@ -14,6 +14,7 @@ from typing import Any
 
 from moldau.streams.dsl.aggregate_kinds import Algorithm
 from moldau.streams.dsl.operator_traits import TimeWait
+from moldau.streams.dsl.time_rules import Revisions
 from moldau.streams.dsl.topology import TIMELESS, TOTAL, AggregationNode, InputNode, OperatorNode, Step, is_awaited
 from moldau.streams.dsl.values.expressions import LiteralExpr
 from moldau.streams.dsl.values.field_annotations import annotation_of, without_none
@@ -43,6 +44,10 @@ class AggregatingNode(OperatorNode):
     @property
     def time_wait(self) -> TimeWait:
         return TimeWait.EACH_SOURCE if self.aggregation.group.waits_for_event_time else TimeWait.NONE
+
+    @property
+    def revisions(self) -> Revisions | None:
+        return self.aggregation.group.revisions
 
     @property
     def field_origins(self) -> AggregationNode:

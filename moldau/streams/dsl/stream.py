@@ -43,12 +43,11 @@ from moldau.streams.dsl.stateless import (
 )
 from moldau.streams.dsl.stream_joins import JoinKey, JoinOptions, NotGiven
 from moldau.streams.dsl.table_lookups import GlobalTable
+from moldau.streams.dsl.time_rules import DEFAULT_GRACE, DEFAULT_REVISE_BYTES, DEFAULT_REVISE_FOR, Timing
 from moldau.streams.dsl.topology import (
     JSON,
     KEY_FIELD,
     REDUCED,
-    REVISE_BYTES,
-    REVISE_FOR,
     TOTAL,
     WINDOW_END,
     WINDOW_START,
@@ -539,7 +538,7 @@ class Stream:
         if not by:
             raise ValueError("group_by needs a field; group_by_key() groups by key, and group_all() has one group")
         kinds = {name: type_of(expr, self._step.value.schema) for name, expr in by.items()}
-        return Grouped(self._step, self._register, Grouping(by, kinds, window=None, grace_ms=0))
+        return Grouped(self._step, self._register, Grouping(by, kinds, window=None, timing=Timing()))
 
     def group_all(self, *, initial_row: bool = False) -> Grouped:
         """Put all records into one group.
@@ -565,7 +564,9 @@ class Stream:
         Returns:
             The grouped records.
         """
-        group = Grouping(by={}, kinds={KEY_FIELD: FieldType.STR}, window=None, grace_ms=0, is_keyed=self._step.is_keyed)
+        group = Grouping(
+            by={}, kinds={KEY_FIELD: FieldType.STR}, window=None, timing=Timing(), is_keyed=self._step.is_keyed
+        )
         return Grouped(self._step, self._register, group)
 
     def join(
@@ -581,8 +582,8 @@ class Stream:
         window: Tumbling | None = None,
         ttl: timedelta | NotGiven | None = NotGiven.NOT_GIVEN,
         grace: timedelta | None = None,
-        revise_for: timedelta = REVISE_FOR,
-        revise_bytes: int = REVISE_BYTES,
+        revise_for: timedelta = DEFAULT_REVISE_FOR,
+        revise_bytes: int = DEFAULT_REVISE_BYTES,
         history: timedelta | None = None,
         history_rows: int | None = None,
         where: Expr | None = None,
@@ -617,10 +618,10 @@ class Stream:
             ttl: For two streams, the most that the times of a pair may differ, or None to keep all records forever.
                 Unlike with `within`, an outer join emits a record without a partner at once, and retracts that result
                 if a partner arrives.
-            grace: For two streams, how far records may be out of order before they are dropped as late. The default is
-                `within` (the larger of two values) or `ttl`, and zero with `window`.
-            revise_for: For two streams, how long to keep records that expired only because a partition was idle. A
-                matching record that arrives late from that partition can then still be joined.
+            grace: For two streams, how long a record without a partner waits for one that is out of order. The default
+                is `moldau.grace.ms`. With `moldau.late.records=drop`, later records are dropped, and the default is at
+                least `within` (the larger of two values) or `ttl`.
+            revise_for: For two streams, how long a late record still finds its partners, as for `Grouped.window`.
             revise_bytes: The maximum total size of the records that `revise_for` keeps, per partition.
             history: For a table that this program computes, how long a replaced row is kept. The default is the longest
                 `history` of its source tables, or 24 hours. For a topic's table, pass it to `App.table` instead.
@@ -762,7 +763,7 @@ class Stream:
         name: str = "",
         grace: timedelta | None = None,
         history: timedelta = ASOF_HISTORY,
-        revise_bytes: int = REVISE_BYTES,
+        revise_bytes: int = DEFAULT_REVISE_BYTES,
     ) -> Stream:
         """Join each record with the nearest record of another stream, by default at the same or an earlier time.
 
@@ -777,12 +778,12 @@ class Stream:
             how: "inner" keeps only matches. "left" also keeps this side's records without a match.
             prefix: Text that is prepended to the names of the right side's fields.
             name: The name of the join's stored state and internal topics. The default is derived from the inputs.
-            grace: How far the right records may be out of order. It bounds the state, and needs `by` and `right_by` to
-                be the records' event times, in any unit. Without it, all records are stored, and both sides must use
-                the same unit.
+            grace: How long a record waits for right records that are out of order. It bounds the state, and needs `by`
+                and `right_by` to be the records' event times, in any unit. Without it, all records are stored, and both
+                sides must use the same unit.
             history: With `grace`, how long a replaced right record is kept for left records that are out of order.
             revise_bytes: With `grace`, how many bytes of left values each partition keeps so that it can correct their
-                results.
+                results. The default is `moldau.revise.bytes`.
 
         Returns:
             The stream of results, keyed by the join key. It has event time only with `grace`.
@@ -817,17 +818,17 @@ class Stream:
         return Stream(step, self._register)
 
     def merge(self, *others: Stream, name: str = "", ordered: bool = True) -> Stream:
-        """Combine this stream with others into one, in timestamp order.
+        """Combine this stream with others into one, interleaving their partitions by time.
 
-        A record waits until every other input partition is idle or has passed the record's timestamp. Later steps use
-        this stream's `errors` and `dead_letters`.
+        The records of each input partition keep their order, so the result is not sorted if they are out of order. A
+        record waits for other partitions that are behind it. Later steps use this stream's `errors` and `dead_letters`.
 
         Args:
             *others: Streams with the same value type. Results of `select`, joins and aggregations only need the same
                 fields.
             name: The name of the step's state and internal topics. The default is "INPUT-merge", where INPUT is the
                 preceding topic or named step.
-            ordered: With False, no record waits, so only the records of each input partition keep their order.
+            ordered: With False, no record waits for another partition.
 
         Returns:
             The stream of all records, with their keys, timestamps and headers.
@@ -881,8 +882,9 @@ class Stream:
         order_by: OrderBy = (),
         limit: tuple[str, int] | None = None,
         window: Tumbling | None = None,
-        grace: timedelta = timedelta(0),
-        revise_for: timedelta = REVISE_FOR,
+        grace: timedelta = DEFAULT_GRACE,
+        revise_for: timedelta = DEFAULT_REVISE_FOR,
+        revise_bytes: int = DEFAULT_REVISE_BYTES,
     ) -> Stream:
         """Add columns that depend on the other rows of a group: ranks, neighbouring values and running aggregates.
 
@@ -899,9 +901,9 @@ class Stream:
                 timestamp.
             limit: The name of a rank column and the highest rank to keep, such as `("place", 3)`.
             window: A `tumbling` window. Its rows are ordered separately from those of other windows.
-            grace: How far records may be out of order before they are dropped as late.
-            revise_for: How long to keep rows that were emitted only because a partition was idle, so that they can be
-                corrected.
+            grace: How long a row waits for records that are out of order, as for `Grouped.window`.
+            revise_for: How long a late record still revises the emitted rows, as for `Grouped.window`.
+            revise_bytes: The maximum total size of the rows that `revise_for` keeps, per partition.
 
         Returns:
             A stream or a table whose values have the input's fields and the columns. To query the table, call
@@ -921,7 +923,7 @@ class Stream:
             >>> {record.key: record.json()["cents"] for record in driver.read("best")}
             {b'all#1': 900, b'all#2': 250}
         """
-        options = OverOptions(group_by, order_by, limit, window, grace, revise_for)
+        options = OverOptions(group_by, order_by, limit, window, grace, revise_for, revise_bytes)
         step = add_over(self._step, name, columns, options, self._register)
         return (Table if step.is_table else Stream)(step, self._register)
 
@@ -1033,31 +1035,33 @@ class Grouped:
     def window(
         self,
         window: Window,
-        grace: timedelta = timedelta(0),
+        grace: timedelta = DEFAULT_GRACE,
         keep: timedelta | None = None,
         *,
         emit: str | timedelta = ON_CLOSE,
         time: str = "event",
-        revise_for: timedelta = REVISE_FOR,
-        revise_bytes: int = REVISE_BYTES,
+        revise_for: timedelta = DEFAULT_REVISE_FOR,
+        revise_bytes: int = DEFAULT_REVISE_BYTES,
     ) -> Grouped:
         """Divide the records of each group into time windows, which are aggregated separately.
 
-        A window closes, and its result is emitted, when all partitions that are not idle have passed its end plus
-        `grace`. The results of `aggregate` get the fields `window_start` and `window_end`, in epoch milliseconds.
+        A window closes, and its first result is emitted, when event time has passed its end plus `grace`. The results
+        of `aggregate` get the fields `window_start` and `window_end`, in epoch milliseconds.
 
         Args:
             window: The kind of window, from `tumbling`, `hopping`, `calendar`, `session` or `sliding`.
-            grace: How long a window still accepts records after its end. Later records are dropped and counted as
-                `late`; see `Table.late`.
-            keep: How long a closed window can be queried. The default is the window's size, or a session's gap.
+            grace: How long the first result waits after the window's end. The default is `moldau.grace.ms`. A later
+                record revises the result, or is dropped with `moldau.late.records=drop`.
+            keep: How long a final window can be queried. The default is the window's size, or a session's gap.
             emit: When to emit results. "close" emits a result only when its window closes. The other choices also emit
                 early results of open windows: "update" at each commit, "record" after each record, and a `timedelta` at
                 that interval. Early results have the header `moldau.early`.
             time: "event" uses the records' timestamps. "processing" uses the wall clock, and allows no `grace`.
-            revise_for: How long to keep the state of a window that closed only because a partition was idle. If a
-                record for it arrives in that time, a corrected result is emitted.
-            revise_bytes: The maximum size of that state in each partition of the table.
+            revise_for: How long a result can be revised. It is final when this much time has passed in event time, and
+                on the clock since it last changed. The default is `moldau.revise.ms`. With `moldau.late.records=drop`,
+                this applies only to a window that closed because a partition was idle.
+            revise_bytes: The maximum size of the state for revisions in each partition of the table. The default is
+                `moldau.revise.bytes`.
 
         Returns:
             The grouped records with windows, for `aggregate` or `reduce`.
@@ -1086,18 +1090,15 @@ class Grouped:
                 )
         if self._group.window is not None:
             raise ValueError("window() was already called on this grouping")
-        if not isinstance(revise_bytes, int) or revise_bytes < 0:
-            raise ValueError(f"revise_bytes must be a number of bytes, not {revise_bytes!r}")
-        grace_ms = milliseconds(grace, "grace")
+        # The results of an earlier window have already waited for their grace.
+        timing = Timing.of(grace, revise_for, revise_bytes, waits=time == "event" and not self._step.is_updating)
         group = replace(
             self._group,
-            window=timed(window, time, grace_ms),
-            grace_ms=grace_ms,
+            window=timed(window, time, timing.given_grace_ms),
+            timing=timing,
             keep_ms=window.default_keep_ms if keep is None else milliseconds(keep, "keep"),
             early_ms=early_interval(emit),
             emits_each=emit == ON_RECORD,
-            revise_ms=milliseconds(revise_for, "revise_for"),
-            revise_bytes=revise_bytes,
         )
         return Grouped(self._step, self._register, group)
 
@@ -1199,12 +1200,13 @@ class Grouped:
         value: Any = None,
         ttl: timedelta | None = None,
         migrate: Mapping[str, Callable[[Any], Any]] | None = None,
+        grace: timedelta = timedelta(0),
     ) -> Stream:
         """Call your own function for each record, with state and timers for each group.
 
-        Records are passed in timestamp order. A late record is not dropped, but is passed after newer records. State
-        and output are committed exactly once, but a call may be repeated after a crash. A call that raises an exception
-        leaves no state change, timer or output.
+        The records of each input partition are passed in their order of arrival, unless `grace` sorts them. No record
+        is dropped for being late; see `Context.is_late`. State and output are committed exactly once, but a call may be
+        repeated after a crash. A call that raises an exception leaves no state change, timer or output.
 
         Args:
             name: The name of the processor. It identifies the stored state.
@@ -1219,6 +1221,8 @@ class Grouped:
             migrate: Functions that upgrade stored state after you remove or rename a field. Each key is the old field's
                 path, such as "saldo" or "items.*.qty". The function receives an old state as plain dicts and lists, and
                 returns the new state.
+            grace: How long each record and timer waits in event time, so that records that are up to this much out of
+                order are passed sorted by their timestamps.
 
         Returns:
             The stream of the values that the functions pass to `Context.emit`.
@@ -1249,7 +1253,7 @@ class Grouped:
             [(b'ann', 2), (b'bob', 1)]
         """
         return self.cogroup().process(
-            name, on_record, on_timer=on_timer, state=state, value=value, ttl=ttl, migrate=migrate
+            name, on_record, on_timer=on_timer, state=state, value=value, ttl=ttl, migrate=migrate, grace=grace
         )
 
     def cogroup(self, *others: Grouped) -> Cogrouped:
@@ -1314,6 +1318,7 @@ class Cogrouped:
         value: Any = None,
         ttl: timedelta | None = None,
         migrate: Mapping[str, Callable[[Any], Any]] | None = None,
+        grace: timedelta = timedelta(0),
     ) -> Stream:
         """Call your own function for the records of all streams, with state and timers for each key.
 
@@ -1332,6 +1337,8 @@ class Cogrouped:
             migrate: Functions that upgrade stored state after you remove or rename a field. Each key is the old field's
                 path, such as "saldo" or "items.*.qty". The function receives an old state as plain dicts and lists, and
                 returns the new state.
+            grace: How long each record and timer waits in event time, so that records that are up to this much out of
+                order are passed sorted by their timestamps.
 
         Returns:
             The stream of the values that the functions pass to `Context.emit`.
@@ -1342,7 +1349,7 @@ class Cogrouped:
             TypeError: The streams' keys have different types, a function is not valid, or the state type cannot be
                 stored.
         """
-        step = add_processor(self._groups, self._register, name, on_record, on_timer, state, value, ttl, migrate)
+        step = add_processor(self._groups, self._register, name, on_record, on_timer, state, value, ttl, migrate, grace)
         return Stream(step, self._register)
 
 
@@ -1362,7 +1369,8 @@ class Table(Stream):
     def late(self) -> Stream:
         """The stream of the input records that arrived too late for all their windows.
 
-        They are still counted as `late` among the dropped records.
+        They are still counted as `late` among the dropped records. Those that count as `expired` are not included. To
+        keep both kinds, use `late_records` of `App.stream`.
 
         Raises:
             ValueError: The table has no event-time windows, or its input consists of results that can be updated.

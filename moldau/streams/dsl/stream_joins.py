@@ -33,9 +33,8 @@ from moldau.streams.dsl.join_results import (
 )
 from moldau.streams.dsl.merging import registered_name
 from moldau.streams.dsl.operator_traits import COPIED
+from moldau.streams.dsl.time_rules import DEFAULT_GRACE, DEFAULT_REVISE_BYTES, DEFAULT_REVISE_FOR, Revisions, Timing
 from moldau.streams.dsl.topology import (
-    REVISE_BYTES,
-    REVISE_FOR,
     TIMELESS,
     OperatorInput,
     OperatorNode,
@@ -81,8 +80,8 @@ class JoinOptions:
     window: Tumbling | None = None
     ttl: timedelta | NotGiven | None = NotGiven.NOT_GIVEN
     grace: timedelta | None = None
-    revise_for: timedelta = REVISE_FOR
-    revise_bytes: int = REVISE_BYTES
+    revise_for: timedelta = DEFAULT_REVISE_FOR
+    revise_bytes: int = DEFAULT_REVISE_BYTES
     history: HistoryLimits = None, None
     where: Expr | None = None
     timestamp: str = "later"
@@ -121,7 +120,11 @@ class JoinBound:
     before_ms: int = 0
     after_ms: int = 0
     size_ms: int = 1
-    grace_ms: int = 0
+    timing: Timing = field(default_factory=Timing)
+
+    @property
+    def grace_ms(self) -> int:
+        return self.timing.grace_ms
 
     def earliest(self, side: int, time: Time) -> Any:
         """Return the earliest timestamp that can be joined with a record at `time` on the given side."""
@@ -175,8 +178,6 @@ class StreamJoinNode(OperatorNode):
     bound: JoinBound
     is_eager: bool
     has_int_key: bool
-    revise_ms: int
-    revise_bytes: int
     combine: Callable[[Any, Any], Any]
     where: PairCondition | None = None
     time_side: int | None = None
@@ -226,6 +227,13 @@ class StreamJoinNode(OperatorNode):
         return self.is_eager or not any(side.is_outer for side in self.sides)
 
     @property
+    def revisions(self) -> Revisions | None:
+        bound = self.bound
+        if bound.grace_ms == FOREVER:
+            return None
+        return Revisions(bound.timing, Tumbling(bound.size_ms) if bound.size_ms > 1 else None)
+
+    @property
     def stored_columns(self) -> list[str] | None:
         left, right = map(self.stored_fields, (0, 1))
         if left is None or right is None:
@@ -260,8 +268,8 @@ def join_name(name: str, steps: tuple[Step, Step], register: Callable[[str], Non
     return registered_name(name, f"{steps[LEFT].label}-{steps[RIGHT].label}-join"[-140:], register)
 
 
-def _join_bound(options: JoinOptions) -> JoinBound:
-    """Validate `within`, `window`, `ttl` and `grace`, and return the time bound that they describe."""
+def _join_bound(options: JoinOptions, *, has_updates: bool) -> JoinBound:
+    """Validate the options of time, and return the bound that they describe. `has_updates` describes the inputs."""
     within = options.within
     window = options.window
     ttl = options.ttl
@@ -271,11 +279,12 @@ def _join_bound(options: JoinOptions) -> JoinBound:
             "a join of two streams needs exactly one of within=timedelta(...), window=tumbling(...), "
             "ttl=timedelta(...), or ttl=None to keep every record forever"
         )
-    grace_ms = None if grace is None else milliseconds(grace, "grace")
+    given = DEFAULT_GRACE if grace is None else grace
+    timing = Timing.of(given, options.revise_for, options.revise_bytes, waits=not has_updates)
     if window is not None:
         if type(window) is not Tumbling:
             raise TypeError(f"the window of a join must be tumbling(size), not {window!r}")
-        return JoinBound(size_ms=window.size_ms, grace_ms=grace_ms or 0)
+        return JoinBound(size_ms=window.size_ms, timing=timing)
     if isinstance(within, tuple):
         if len(within) != 2:
             raise ValueError(f"within must be a timedelta, or two of them: (before, after); not {within!r}")
@@ -287,8 +296,10 @@ def _join_bound(options: JoinOptions) -> JoinBound:
     elif grace is not None:
         raise ValueError("with ttl=None no record is late, so grace= has no effect")
     else:
-        return JoinBound(FOREVER, FOREVER, grace_ms=FOREVER)
-    return JoinBound(before_ms, after_ms, grace_ms=max(before_ms, after_ms) if grace_ms is None else grace_ms)
+        return JoinBound(FOREVER, FOREVER, timing=Timing(FOREVER))
+    if grace is None:
+        timing.given_grace_ms = max(before_ms, after_ms)
+    return JoinBound(before_ms, after_ms, timing=timing)
 
 
 def join_key(on: JoinKey, value: ValueType, like: Sequence[FieldType] = ()) -> tuple[list[Expr], list[FieldType]]:
@@ -328,17 +339,13 @@ def join_streams(left: Step, right: Step, options: JoinOptions, register: Callab
     how = options.how
     prefix = options.prefix
     timestamp = options.timestamp
-    revise_bytes = options.revise_bytes
-    bound = _join_bound(options)
+    bound = _join_bound(options, has_updates=left.is_updating or right.is_updating)
     is_eager = options.ttl is not NotGiven.NOT_GIVEN
     check_how(how)
     if timestamp not in _TIME_SIDES:
         raise ValueError(f"timestamp must be 'later', 'left' or 'right', not {timestamp!r}")
     if how in LEFT_ONLY and timestamp == "right":
         raise ValueError(f"with how={how!r} a result has the left record's time: remove timestamp=")
-    if not isinstance(revise_bytes, int) or revise_bytes < 0:
-        raise ValueError(f"revise_bytes must be a number of bytes, not {revise_bytes!r}")
-    revise_ms = milliseconds(options.revise_for, "revise_for")
     steps = left, right
     if not is_eager and not (left.has_event_time and right.has_event_time):
         raise ValueError(
@@ -352,7 +359,7 @@ def join_streams(left: Step, right: Step, options: JoinOptions, register: Callab
     time_side = LEFT if how in LEFT_ONLY else _TIME_SIDES[timestamp]
     name = join_name(options.name, steps, register)
     node = (SemiJoinNode if how == "semi" else StreamJoinNode)(
-        name, sides, how, bound, is_eager, has_int_key, revise_ms, revise_bytes, combine, condition, time_side
+        name, sides, how, bound, is_eager, has_int_key, combine, condition, time_side
     )
     _warn_of_session_times(node, steps)
     inputs = [

@@ -21,6 +21,7 @@ from moldau.streams.dsl.merging import registered_name
 from moldau.streams.dsl.operator_traits import COPIED, Lookup, TimeWait
 from moldau.streams.dsl.row_versions import exact_versions, row_versions, source_tables
 from moldau.streams.dsl.stream_joins import HistoryLimits, JoinOptions, join_key, join_name, join_sides
+from moldau.streams.dsl.time_rules import TimeRules
 from moldau.streams.dsl.topology import (
     HISTORY,
     HISTORY_ROWS,
@@ -78,6 +79,7 @@ class TableLookupNode(OperatorNode):
     combine: Callable[[Any, Any], Any]
     has_spans: bool = False
 
+    passes_records = True
     shape = "the versions of a table's rows"
     lookup = Lookup.VERSIONS
     is_row_by_row = True
@@ -112,6 +114,10 @@ class ExactLookupNode(TableLookupNode):
     @property
     def time_wait(self) -> TimeWait:
         return TimeWait.EACH_SOURCE if self.grace_ms else TimeWait.NONE
+
+    def time_note(self, rules: TimeRules) -> str:
+        note = f"{self.name} keeps its results; a table row that arrives after its lookups is counted as late"
+        return note if rules.revises else ""
 
     def __str__(self) -> str:
         return super().__str__().removesuffix("the record's time") + repr(self.as_of)

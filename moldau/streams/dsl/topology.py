@@ -28,6 +28,7 @@ from moldau.streams.dsl.operator_traits import (
     TimeWait,
     Writes,
 )
+from moldau.streams.dsl.time_rules import Revisions, TimeRules, Timing
 from moldau.streams.dsl.values.expressions import Expr, fields_of
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.streams.dsl.windows import DynamicWindow, FixedWindow, Window, milliseconds
@@ -46,8 +47,6 @@ ERRORS = ("stop", "skip")
 
 IDLE = timedelta(seconds=5)
 AHEAD = timedelta(hours=1)
-REVISE_FOR = timedelta(hours=24)
-REVISE_BYTES = 64 << 20
 HISTORY = timedelta(hours=24)
 HISTORY_ROWS = 1_000_000
 # Rows of a snapshot may still be missing when the partitions become idle. This is how long to wait for them.
@@ -150,6 +149,7 @@ class SourceNode:
     changes: str | None = None
     renames: tuple[DeclaredRename, ...] = ()
     key_types: tuple[type, ...] = ()  # the declared type of each part of the key, if any
+    late_records: str | None = None  # the topic for records that are dropped because of their time
 
     @property
     def tolerant(self) -> bool:
@@ -170,14 +170,10 @@ class FilterNode:
 
 @dataclass(frozen=True, eq=False)
 class LateNode:
-    """Describes a filter that keeps only late records.
-
-    A record is late if its last window ended at least `delay_ms` before stream time. Without a window, the record's
-    timestamp is compared instead.
-    """
+    """Describes a filter that keeps only the records that a step with these windows and this timing drops as late."""
 
     window: Window | None
-    delay_ms: int
+    timing: Timing
 
     def __str__(self) -> str:
         return "filter late records"
@@ -200,10 +196,8 @@ class Grouping:
     by: Mapping[str, Expr]
     kinds: Mapping[str, FieldType]
     window: Window | None
-    grace_ms: int
+    timing: Timing
     keep_ms: int = 0  # how long a closed window stays queryable
-    revise_ms: int = milliseconds(REVISE_FOR, "revise_for")
-    revise_bytes: int = REVISE_BYTES
     is_keyed: bool = True  # `Step.is_keyed` of the input
     early_ms: int | None = None  # the interval between early results of an open window; 0 means every update
     ttl_ms: int | None = None  # A row expires this long after its last update. This applies only without windows.
@@ -216,6 +210,15 @@ class Grouping:
         """The names and types of the group key, as text for the compatibility check of stored state."""
         suffix = " or null" if self.has_nulls else ""
         return ", ".join(f"{name}: {kind.value}{suffix}" for name, kind in self.kinds.items())
+
+    @property
+    def grace_ms(self) -> int:
+        return self.timing.grace_ms
+
+    @property
+    def revisions(self) -> Revisions | None:
+        """How the windows are revised, or None if there are no windows of event time."""
+        return Revisions(self.timing, self.window) if self.waits_for_event_time else None
 
     @property
     def fixed_window(self) -> FixedWindow:
@@ -419,7 +422,8 @@ class OperatorNode(ABC):
     may_start_empty = False  # whether it can be added to an existing program without a rebuild
     has_user_state = False  # whether a user's functions define its state, and decide when it emits
     has_cell_per_column = False  # whether an aggregation stores exactly one value for each of its columns
-    emits_final_results = False  # whether the program stops if a result changes after the operator has emitted it
+    emits_final_results = False  # whether the steps after it cannot take back a result that it has emitted
+    passes_records = False  # whether each result stands for a record of input 0, and has that record's timestamp
 
     @property
     @abstractmethod
@@ -465,6 +469,20 @@ class OperatorNode(ABC):
     def time_wait(self) -> TimeWait:
         """The partitions whose event time the operator's results wait for."""
         return TimeWait.NONE
+
+    @property
+    def revisions(self) -> Revisions | None:
+        """How the operator revises its results for late records, or None if they do not wait for event time."""
+        return None
+
+    @property
+    def awaits_idle(self) -> bool:
+        """Whether time makes the operator do something that it cannot take back, such as firing a timer."""
+        return False
+
+    def time_note(self, rules: TimeRules) -> str:  # noqa: ARG002
+        """Return what a user must know about revised or late input of this operator, or ""."""
+        return ""
 
     @property
     def closes_in_order(self) -> bool:

@@ -120,7 +120,7 @@ def late_step(source: Step, group: Grouping) -> Step:
         raise ValueError("only a table with windows of event time has late records")
     if source.is_updating:
         raise ValueError("results that are updated are never late")
-    return source.then(LateNode(group.window, group.grace_ms), source.value)
+    return source.then(LateNode(group.window, group.timing), source.value)
 
 
 def aggregation_of(step: Step) -> AggregationNode | None:

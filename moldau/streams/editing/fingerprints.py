@@ -29,10 +29,13 @@ from moldau.streams.dsl.captured_tables import captured_row
 from moldau.streams.dsl.final_results import FinalResultsNode
 from moldau.streams.dsl.plan import JoinPlan, OperatorPlan
 from moldau.streams.dsl.stateless import BranchArm, BranchNode, PeekNode, SelectNode
+from moldau.streams.dsl.stream_joins import JoinBound
+from moldau.streams.dsl.time_rules import Timing
 from moldau.streams.dsl.topology import (
     AggregationNode,
     InputNode,
     JoinNode,
+    LateNode,
     OperatorNode,
     SourceNode,
     Step,
@@ -53,12 +56,12 @@ from moldau.worker.fingerprints.type_structure import class_options
 
 # These node fields are left out of fingerprints, because they affect no result or are derived from other fields.
 _IGNORED = frozenset(
-    {"errors", "dead_letters", "idle_ms", "keep_ms", "revise_ms", "revise_bytes", "history_ms", "history_rows"}
+    {"errors", "dead_letters", "idle_ms", "keep_ms", "late_records", "passes_revisions", "history_ms", "history_rows"}
     | {"concurrency", "timeout_ms", "retries", "combine", "output", "text", "is_named", "partitioned_by_key"}
     | {"snapshot_wait_ms", "new_topic", "checks_times", "time_lead_ms", "batching"}
 )
 # These node fields are only part of the `logic` fingerprint, because changing them leaves stored state valid.
-_LOGIC_ONLY = frozenset({"grace_ms", "ttl_ms", "early_ms", "emits_each", "ahead_ms"})
+_LOGIC_ONLY = frozenset({"timing", "grace_ms", "ttl_ms", "early_ms", "emits_each", "ahead_ms"})
 # In the text of a step, this marks the parts that are filled in later.
 _PLACEHOLDER = re.compile(r"<moldau (name|reader|type) ([^>]*)>")
 _PLACE = " in the partitions of "
@@ -286,6 +289,8 @@ def _text(value: Any, ignored: frozenset[str], takes: list[Any]) -> str:
         return _expression_text(value, text)
     if value is None or isinstance(value, str | bytes | int | float):
         return repr(value)
+    if isinstance(value, Timing):
+        return repr(value.given_grace_ms)
     if isinstance(value, Step):
         return f"<moldau name {value.label}>"
     if isinstance(value, FieldType | Enum):
@@ -324,6 +329,9 @@ def _node_text(node: Any, ignored: frozenset[str], text: Callable[[Any], str]) -
     if isinstance(node, FinalResultsNode):
         texts["reader"] = repr(f"<moldau reader {node.name}>")
     defaults = {field.name: text(field.default) for field in fields if field.default is not dataclasses.MISSING}
+    if "timing" in texts:  # Earlier releases had a field with only the grace, which a join's bound omitted if it was 0.
+        texts["delay_ms" if isinstance(node, LateNode) else "grace_ms"] = texts.pop("timing")
+        defaults |= {"grace_ms": "0"} if isinstance(node, JoinBound) else {}
     return f"{type(node).__name__}{sorted(texts.items() - defaults.items())}"
 
 

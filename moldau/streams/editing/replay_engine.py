@@ -21,7 +21,7 @@ from moldau.streams.engine.operator_task import OperatorTask
 from moldau.streams.engine.outputs.held_rows import without_held_rows
 from moldau.streams.engine.sources.stream_reader import StreamReader
 from moldau.streams.engine.stages.operator_stage import OperatorStage
-from moldau.streams.engine.stages.source_stage import SourceStage
+from moldau.streams.engine.stages.source_stage import HORIZON_END, SourceStage
 from moldau.streams.engine.stages.stage import Stage
 from moldau.streams.engine.step_runner import result_batch
 from moldau.streams.execution.error_handling import DroppedRecords, OriginalRecord
@@ -43,6 +43,7 @@ class _ReplayedTime(StreamTime):
     """
 
     final: TimeProgress | None = None
+    _final_after_idle = TimeProgress()
 
     def finish(self, quiet_ms: int, frontier: Frontier) -> None:
         """Freeze the partition's time, with the idle state that it had at the program's last commit.
@@ -53,10 +54,17 @@ class _ReplayedTime(StreamTime):
         idle_ms = self._source.idle_ms
         self._earlier_quiet_ms = quiet_ms
         has_idled = idle_ms is not None and quiet_ms >= idle_ms and self.shown != UNKNOWN
-        self.final = TimeProgress(self.shown, self.shown + quiet_ms * has_idled, frontier.idle, frontier.ended)
+        is_prompt = frontier.idle and not (frontier.ended or self._clock.rules.awaits_quiet or self.shown == UNKNOWN)
+        closing = self.shown + quiet_ms * (has_idled or is_prompt)
+        self.final = TimeProgress(self.shown, closing, frontier.idle, frontier.ended)
+        is_idle = has_idled or self.shown == UNKNOWN
+        self._final_after_idle = TimeProgress(self.shown, self.shown + quiet_ms * has_idled, is_idle, frontier.ended)
 
     def progress(self) -> TimeProgress:
         return self.final or super().progress()
+
+    def _after_idle(self) -> TimeProgress:
+        return super()._after_idle() if self.final is None else self._final_after_idle
 
 
 class ReplayEngine(StreamEngine):
@@ -137,11 +145,15 @@ class ReplayEngine(StreamEngine):
     def source_times(self, place: Partition, stored: str) -> str:
         """Return a source task's encoded stream times.
 
-        If a stream was not replayed, its time is taken from `stored`.
+        If a stream was not replayed, its time is taken from `stored`. So is each horizon, because the replay may have
+        lacked the records of results that were final.
         """
         known = dict(enumerate(stored.split(",")))
-        times = (reader.times[place[1]] for reader in self._sources[place[0]].readers)
-        return ",".join(time.encode() or known.get(at, "") for at, time in enumerate(times))
+        texts = []
+        for at, reader in enumerate(self._sources[place[0]].readers):
+            horizon, end, time = known.get(at, "").rpartition(HORIZON_END)
+            texts.append(horizon + end + (reader.times[place[1]].encode() or time))
+        return ",".join(texts)
 
     def task_times(self) -> dict[Partition, str]:
         """Return each task's encoded stream times, with which `open` can restore the task."""

@@ -42,6 +42,7 @@ class EngineContext:
         self.memory = memory or MemoryBudget()
         self.formats = formats or TopicFormats(plan)
         self.clock = clock or EngineClock()
+        self.clock.rules = plan.time_rules
         self.topic_ids = topic_ids or {}
         self.plan = plan
         self.write = write

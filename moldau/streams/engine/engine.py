@@ -37,7 +37,7 @@ from moldau.streams.engine.stages.stage import Logs, Stage
 from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.engine.topic_formats import SchemaIds, TopicFormats
 from moldau.streams.execution.error_handling import RecordWriter
-from moldau.streams.execution.stream_time import ClockMode, EngineClock
+from moldau.streams.execution.stream_time import HEARTBEAT_MS, ClockMode, EngineClock
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_manager import Stateful
 from moldau.streams.state.time_progress import FUTURE, TimeProgress, combined_progress
@@ -49,6 +49,7 @@ _COMMIT_BYTES = 16 << 20
 _TABLE_PARTITION_ROWS = 40_000
 _TIGHT_ROWS = 1 << 14  # when memory is low, commit once aggregations have this many pending rows
 _TIMER_INTERVAL_MS = 500  # While other stages have input, a stage without input checks its timers this often.
+_SILENT_MS = 2 * HEARTBEAT_MS
 
 
 class StreamEngine(EngineContext):
@@ -92,6 +93,7 @@ class StreamEngine(EngineContext):
         self._is_reassigned = False
         self._has_input = False
         self._timers_ms = 0  # when the timers of all stages were last checked
+        self._heartbeats_ms = 0  # when the stages last looked for silent senders
         self._repeat_round = 0
         has_tables = any(root.is_table for roots in plan.sources.values() for root in roots)
         self._commit_rows = _TABLE_PARTITION_ROWS * max(partitions.values()) if has_tables else None
@@ -278,10 +280,11 @@ class StreamEngine(EngineContext):
     def wait(self, topic: str, partition: int, now_ms: int | None) -> None:
         """Tell a source task that its partition was read to the end.
 
-        `now_ms` is the time of the last empty fetch at the high watermark.
+        `now_ms` is the time of the last fetch that reached the high watermark. If quiet partitions are awaited, that
+        fetch must have been empty.
         """
         # Only source tasks can become idle by themselves. Other tasks get their time from upstream tasks.
-        if topic in self._sources and now_ms is not None:
+        if topic in self._sources and now_ms is not None and (topic, partition) in self._open:
             self._sources[topic].wait(partition, now_ms)
 
     def read_until(self, place: Partition, time_ms: int) -> None:
@@ -317,6 +320,7 @@ class StreamEngine(EngineContext):
         self._commit_outputs(now_ms)
         if clock.causes is not None:
             clock.causes.end_round(now_ms, is_finished=not self._backlogged)
+        clock.commits += 1
         self.handover.used_bytes = self.handover.used_rows = 0
         self._has_input = False
         self.join_tables.commit()
@@ -330,7 +334,16 @@ class StreamEngine(EngineContext):
         self._repeat_round = current
         self._is_reassigned = False
         self.handover.round += is_due
+        if not (self.clock.rules.awaits_quiet or self.clock.once or self.is_alone):
+            self._check_heartbeats(now_ms)
         return is_due
+
+    def _check_heartbeats(self, now_ms: int) -> None:
+        """Make the stages wait for the idle partitions of a process that has stopped reporting."""
+        if abs(now_ms - self._heartbeats_ms) >= _SILENT_MS:
+            self._heartbeats_ms = now_ms
+            for stage in self._stages.values():
+                stage.await_silent_senders()
 
     def _run(self, topic: str, stage: Stage, now_ms: int) -> None:
         self.clock.budget.begin_stage()

@@ -46,16 +46,19 @@ class InputTimes:
     read_ms: dict[Sender, int] = field(default_factory=dict)  # each sender's last known `TimeProgress.read_ms`
     # A rebuild sets this time to make the operator emit its due results. Every sender counts as having reached it.
     least_closing: int = UNKNOWN
+    in_step: frozenset[int] = frozenset()  # the inputs for which `combined_progress` gets this flag
+    _heard: set[Sender] = field(default_factory=set, compare=False)
     _stored: list[tuple[int, int, int]] | None = field(default=None, compare=False)
 
     def copy(self) -> InputTimes:
         parts = dict(self.partitions), dict(self.senders), self.offsets.copy(), dict(self.read_ms)
-        return InputTimes(self.inputs, self.watermark, *parts, self.least_closing)
+        return InputTimes(self.inputs, self.watermark, *parts, self.least_closing, self.in_step, set(self._heard))
 
     def update(self, report: ProgressReport) -> None:
         # Keep the highest partition count, because a sender may not know about added partitions yet.
         self.partitions[report.input] = max(report.partitions, self.partitions.get(report.input, 0))
         self.senders.update(report.times)
+        self._heard.update(report.times)
         self.read_ms.update(report.read_ms)
         self.offsets.report(report.input, report.partitions, report.offsets)
         self._stored = None
@@ -65,6 +68,11 @@ class InputTimes:
         if known := self.senders.get(sender):
             self.senders[sender] = TimeProgress(known.shown, known.shown)
         self.offsets.report(sender.input, 1, {sender: {}})
+
+    def await_silent(self) -> None:
+        """Stop treating those senders as idle that have not reported since the last call."""
+        self.senders |= {sender: time.silent() for sender, time in self.senders.items() if sender not in self._heard}
+        self._heard.clear()
 
     def stored_senders(self) -> list[tuple[int, int, int]]:
         """Return the input, the partition and the watermark of each sender, for a checkpoint."""
@@ -80,10 +88,10 @@ class InputTimes:
         senders = {sender: self.senders.get(sender) or TimeProgress() for sender in expected}
         if least != UNKNOWN:
             senders = {sender: time._replace(closing=max(time.closing, least)) for sender, time in senders.items()}
-        inputs = [
-            combined_progress([time for sender, time in senders.items() if sender.input == input] or [TimeProgress()])
-            for input in range(self.inputs)
-        ]
+        inputs = []
+        for input in range(self.inputs):
+            times = [time for sender, time in senders.items() if sender.input == input]
+            inputs.append(combined_progress(times or [TimeProgress()], in_step=input in self.in_step))
         combined = combined_progress(inputs)
         watermark = max(self.watermark, combined.shown)
         combined = combined._replace(shown=watermark, closing=max(watermark, combined.closing))

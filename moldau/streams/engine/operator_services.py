@@ -29,7 +29,7 @@ from moldau.streams.engine.operator_traces import traced_results
 from moldau.streams.engine.shuffle import original_record
 from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.errors import StateMismatch
-from moldau.streams.execution.error_handling import DroppedRecords, ErrorPolicy, OriginalRecord
+from moldau.streams.execution.error_handling import MISSED, DroppedRecords, ErrorPolicy, OriginalRecord, reported_rows
 from moldau.streams.execution.operator import GROUP_KEY, TOPIC, VALUE
 from moldau.streams.execution.source_offsets import Offsets
 from moldau.streams.operators.factory import traits_of
@@ -153,9 +153,18 @@ class OperatorServices:
     def drop(self, reason: str, frame: pl.DataFrame) -> None:
         """Count the rows of `frame` as dropped, and keep the last few as examples."""
         policy = self._flow.policy
+        if reason in MISSED:
+            rows = frame if policy.late_topic else frame.tail(_EXAMPLES)
+            name = self.plan.what.name
+            if records := [original_record(row, name, row.get(TASK, self.partition)) for row in reported_rows(rows)]:
+                policy.drop_missed(name, reason, frame.height, records)
+            return
         policy.dropped[reason] += frame.height
         for row in frame.select(internal_columns(frame)).tail(_EXAMPLES).iter_rows(named=True):
             policy.remember(reason, original_record(row, self.plan.what.name, row.get(TASK, self.partition))[:3])
+
+    def shorten(self, time: int) -> None:
+        self._flow.policy.shorten(self.plan.what.name, time)
 
     def fail(self, input: int, row: Mapping[str, Any], error: Exception) -> None:
         self._policies[input].fail(original_record(row, self.plan.what.name, row.get(TASK, self.partition)), error)

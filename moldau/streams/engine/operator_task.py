@@ -24,6 +24,7 @@ from moldau.streams.state.formats import shuffle_format
 from moldau.streams.state.formats.shuffle_format import CHECKPOINT_KEY, OperatorCheckpoint
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
+from moldau.streams.state.revision_horizon import RevisionHorizon
 from moldau.streams.state.snapshot_file import PendingSnapshot
 from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
@@ -64,6 +65,8 @@ class OperatorTask(StoreServices):
         offsets = InputOffsets.of(plan, stored.partitions)
         self.times = InputTimes(len(plan.inputs), stored.shown, stored.partitions, senders, offsets)
         self.progress = TimeProgress(stored.shown, stored.shown)  # the input's progress at the last commit
+        self._stored_horizon = stored.horizon or []
+        self._horizon: RevisionHorizon | None = None
         self.has_run = False
         self.has_unsaved_times = False  # whether the checkpoint lacks the latest progress
         self.relay = TableRelay(self, flow.shuffles, stored.relayed or {})
@@ -72,6 +75,12 @@ class OperatorTask(StoreServices):
     @property
     def input_offsets(self) -> InputOffsets:
         return self.times.offsets
+
+    def share_horizon(self, horizon: RevisionHorizon | None) -> None:
+        """Add this partition's stored horizon to that of its stage, and store that one from now on."""
+        self._horizon = horizon
+        if horizon is not None:
+            horizon.restore(self._stored_horizon)
 
     def _restore(self, log: Changelog) -> bytes | None:
         """Load the store from its snapshot and changelog, and return the last checkpoint."""
@@ -128,8 +137,9 @@ class OperatorTask(StoreServices):
         senders = times.stored_senders()
         shape = self._shape + self.plan.what.state_format
         relayed = self.relay.positions or msgspec.UNSET
+        horizon = msgspec.UNSET if self._horizon is None else self._horizon.stored
         stored = shuffle_format.encode(
-            OperatorCheckpoint(shape, times.watermark, times.partitions, senders, self._labels, relayed)
+            OperatorCheckpoint(shape, times.watermark, times.partitions, senders, self._labels, relayed, horizon)
         )
         if is_used and stored != self._kept:
             self._kept = stored

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from moldau.streams.dsl.plan import InputPlan
+from moldau.streams.dsl.topology import SourceNode
 from moldau.streams.engine.handover import Handover
 from moldau.streams.engine.input_times import ProgressReport
 from moldau.streams.engine.repartition import idle_step_ms
@@ -27,6 +28,8 @@ class ProgressReporter:
         self.sent: dict[int, TimeProgress] = {}
         self.due: set[int] = set()  # the senders that must report even if their time is unchanged
         self._input = plan.what.index
+        # Otherwise the times move only in the steps of the reports before them, and an idle sender is the usual case.
+        self._is_throttled = clock.rules.awaits_quiet or isinstance(plan.root.what, SourceNode)
         self._senders = senders
         self._topic, self._targets = target
         self._clock = clock
@@ -66,6 +69,7 @@ class ProgressReporter:
         offsets = [(*place, offset) for place, offset in self._offsets.get(sender, {}).items()]
         message = ShuffleProgress(self._input, sender, self._senders, progress[:4], offsets)
         message.read_ms = None if progress.read_ms == UNKNOWN else progress.read_ms
+        message.drained = progress.drained
         data = shuffle_format.encode(message)
         for target in targets:
             self._handover.write(self._topic, None, data, target)
@@ -79,5 +83,5 @@ class ProgressReporter:
             return True
         # Small changes of the progress are normally not sent, which saves transactions. With a test's clock, every
         # change is sent.
-        step_ms = idle_step_ms(progress) if self._clock.follows is ClockMode.NONE else 1
+        step_ms = idle_step_ms(progress) if self._is_throttled and self._clock.follows is ClockMode.NONE else 1
         return abs(progress.closing - sent.closing) >= step_ms

@@ -36,6 +36,7 @@ from moldau.streams.engine.frontiers import grouping_of
 from moldau.streams.engine.handover import Handover
 from moldau.streams.engine.progress_reports import ProgressReporter
 from moldau.streams.errors import Unwritable
+from moldau.streams.execution import error_handling
 from moldau.streams.execution.error_handling import (
     NULL_KEY,
     DroppedRecords,
@@ -220,7 +221,7 @@ class ShuffleWriter:
         """
         is_future = pl.col(STREAM_TIME) == FUTURE
         if self._what.is_timed:
-            rejections.future(frame.filter(is_future)[ORIGIN].to_numpy())
+            rejections.missed(self.operator_name, error_handling.FUTURE, frame.filter(is_future)[ORIGIN].to_numpy())
             return frame.filter(~is_future)
         # Give a future row the stream time of the previous row, so that it does not advance the time.
         known = pl.when(~is_future).then(pl.col(STREAM_TIME)).forward_fill()

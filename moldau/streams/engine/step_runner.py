@@ -15,7 +15,6 @@ from functools import cache, partial
 import numpy as np
 import polars as pl
 
-from moldau.streams.aggregation.partial.window_assignment import late_records
 from moldau.streams.aggregation.stored.readers import has_only_net_changes
 from moldau.streams.columnar.batch import (
     CHANGE,
@@ -66,6 +65,7 @@ from moldau.streams.dsl.topology import (
     needs_old_values,
     needs_retractions,
 )
+from moldau.streams.engine.late_records import are_late
 from moldau.streams.engine.outputs.net_changes import net_changes, new_rows
 from moldau.streams.engine.outputs.table_output import TableOutput
 from moldau.streams.engine.removed_rows import (
@@ -227,8 +227,9 @@ class StepRunner:
             case FilterNode():
                 yield from self._evaluator.filtered(what.predicate, batch, rejections)
             case LateNode():
-                times = (batch.frame[name].to_numpy() for name in (TIME, STREAM_TIME))
-                yield batch.having(batch.frame.filter(pl.Series(late_records(what.window, what.delay_ms, *times))))
+                yield batch.having(
+                    batch.frame.filter(are_late(what.window, what.timing, batch.frame, rejections.horizon))
+                )
             case MapNode():
                 yield mapped(what, step.value, batch, rejections, skips_old_values=ignores_old_values(step))
             case DirectViewNode():

@@ -30,10 +30,13 @@ from moldau.streams.columnar.batch import (
 from moldau.streams.columnar.frames import QUERY_ROWS, array_column, constant_column
 from moldau.streams.columnar.owners import Owners, owners_of
 from moldau.streams.dsl.clock_filters import leads_to_clock_filter
+from moldau.streams.dsl.time_rules import Revisions
+from moldau.streams.dsl.timed_steps import awaits_idle, receiver_of, revisions_of
 from moldau.streams.dsl.topology import AggregationNode, OperatorNode, Step
 from moldau.streams.dsl.windows import Hopping
 from moldau.streams.engine.frontiers import Frontier, flow_name
 from moldau.streams.engine.joins import StreamTableJoin
+from moldau.streams.engine.late_records import for_revising_step
 from moldau.streams.engine.missing_fields import MissingFields
 from moldau.streams.engine.operator_traces import note_aggregated
 from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner
@@ -41,6 +44,7 @@ from moldau.streams.engine.shuffle import ShuffleWriter
 from moldau.streams.engine.step_runner import StepRunner
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.execution.error_handling import (
+    FUTURE,
     LATE,
     NULL_KEY,
     DroppedRecords,
@@ -106,6 +110,8 @@ class Subtopology:
         self._has_joins = False
         self._targets: dict[Step, Target] = {}
         self._before_clock: set[Step] = set()  # the steps whose targets need `TimeProgress.read_ms`
+        self._patient: set[Step] = set()  # the steps whose targets wait for `idle`, although others do not
+        self._revising: dict[Step, Revisions] = {}  # the steps whose targets revise their results for late records
         self._places: tuple[Timestamps, Timestamps]
         self._has_places = False
         self._topics: pl.Series | None = None
@@ -119,6 +125,17 @@ class Subtopology:
             self.shuffles.append(target)
         if leads_to_clock_filter(step):
             self._before_clock.add(step)
+        if not self.policy.clock.rules.awaits_quiet and awaits_idle(step):
+            self._patient.add(step)
+        revisions = revisions_of(receiver_of(step))
+        is_updated = step.previous is not None and step.previous.is_updating  # Such results are never late.
+        if revisions is not None and revisions.timing.rules.revises and not is_updated:
+            self._revising[step] = revisions
+
+    @property
+    def has_patient_targets(self) -> bool:
+        """Whether `commit` of a source needs `StreamTime.patient_progress`."""
+        return bool(self._patient)
 
     @property
     def needs_every_commit(self) -> bool:
@@ -172,20 +189,26 @@ class Subtopology:
                 if partition in self.frontiers and self.frontiers[partition].time != UNKNOWN:
                     self._progress.pop(partition, None)
 
-    def commit(self, progress: Mapping[int, TimeProgress], now_ms: int) -> None:
-        """Flush these steps' pending output for a commit, and pass each partition's progress downstream."""
+    def commit(
+        self, progress: Mapping[int, TimeProgress], now_ms: int, patient: Mapping[int, TimeProgress] | None = None
+    ) -> None:
+        """Flush these steps' pending output for a commit, and pass each partition's progress downstream.
+
+        A source also gives the `patient` progress, for the targets that wait for `idle`.
+        """
         if progress != self._progress:
             self._advance_frontiers(progress)
         for sent in self.runner.sent.values():
             sent.commit(progress)
         if not self._targets:
             return
-        without_clock = progress
-        if set(map(_READ_MS, progress.values())) - {UNKNOWN}:
-            without_clock = {partition: TimeProgress(*time[:4]) for partition, time in progress.items()}
+        has_read_times = bool(set(map(_READ_MS, progress.values())) - {UNKNOWN})
         for step, target in self._targets.items():
+            times = patient if patient is not None and step in self._patient else progress
+            if has_read_times and step not in self._before_clock:
+                times = {partition: time._replace(read_ms=UNKNOWN) for partition, time in times.items()}
             with self.policy.clock.costs.of(step):
-                target.commit(progress if step in self._before_clock else without_clock, now_ms)
+                target.commit(times, now_ms)
 
     def _advance_frontiers(self, progress: Mapping[int, TimeProgress]) -> None:
         for partition, time in progress.items() - self._progress.items():
@@ -216,6 +239,10 @@ class Subtopology:
         self._missing_fields.look_at(step, batch)
         target = self._targets[step]
         owners = self.runner.owners
+        if (revisions := self._revising.get(step)) is not None:
+            batch = for_revising_step(receiver_of(step).label, revisions, batch, rejections)
+            if not len(batch):
+                return
         if isinstance(target, StreamTableJoin):
             for matched in target.matched(batch, rejections, owners):
                 self.runner.run(step, matched, rejections)
@@ -239,11 +266,11 @@ class Subtopology:
         for piece, parts in rejections.attempt(batch, lambda piece: (piece, compute(piece))):
             if (causes := self.policy.clock.causes) and HEADERS in piece.frame.columns:
                 note_aggregated(causes, step, piece.frame, aggregator.record_keys(piece))
-            for reason, origins in ((NULL_KEY, parts.without_key), (LATE, parts.late)):
+            if len(parts.without_key):
+                rejections.count(NULL_KEY, parts.without_key)
+            for reason, origins in ((LATE, parts.late), (FUTURE, parts.future)):
                 if len(origins):
-                    rejections.count(reason, origins)
-            if len(parts.future):
-                rejections.future(parts.future)
+                    rejections.missed(step.label, reason, origins)
             frame = parts.frame
             origins = frame.drop_in_place(ORIGIN).to_numpy()
             partitions, offsets = (column[origins] for column in self._places)

@@ -33,8 +33,10 @@ from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.serde import Broken
 from moldau.streams.dsl.topology import JSON, SourceNode
 from moldau.streams.errors import StateMismatch, TaskFailed, Unwritable
-from moldau.streams.execution.recent_drops import RecentDrops
+from moldau.streams.execution.recent_drops import RecentDrops, explanation, missed_remedy
 from moldau.streams.execution.stream_time import EngineClock
+from moldau.streams.state.revision_horizon import RevisionHorizon
+from moldau.streams.state.time_progress import UNKNOWN
 from moldau.worker.failures import RECENT_MAX, caused_by
 from moldau.worker.user_code import describe_failure, error_text, user_failure
 
@@ -49,6 +51,10 @@ EXPIRED = "expired"
 FUTURE = "future"
 BROKEN = "broken"
 REPEATED = "repeated"
+REVISED = "revised"
+RETRACTED = "retracted"
+# A step has missed a record for one of these reasons of time. Each has a name for the header of its dead letter.
+MISSED = {LATE: "LateRecord", EXPIRED: "ExpiredRecord", FUTURE: "FutureTimestamp", REVISED: "ResultRevised"}
 
 # The errors that processing a record may raise. PanicException is listed because it is not an `Exception` at run time,
 # despite its type stub. CancelledError can only come from a user's function, because the engine is never cancelled.
@@ -124,10 +130,43 @@ class ErrorPolicy:
     # True for an updating SQL query. An error then gets a hint that an intermediate result may have caused it.
     has_intermediate_rows: bool = False
     keeps_timestamps: bool = True  # whether a dead letter has its record's timestamp, or the current time
+    late_topic: str | None = None  # receives the records that a step has missed
+    horizon: RevisionHorizon | None = None  # that of the source, if the records have their times from it
 
     def remember(self, reason: str, place: tuple[str, int, int | None], message: str = "") -> None:
         """Keep the topic, partition and offset of a dropped record as an example."""
         self.recent.add(reason, place, self.clock.now_ms, message)
+
+    def miss(self, step: str, reason: str, count: int, example: OriginalRecord) -> str:
+        """Count records that a step has dropped for a reason of `MISSED`. Return the cause and the remedy."""
+        remedy = missed_remedy(reason, self.clock.rules)
+        self.recent.miss(step, reason, count, example[:3], remedy)
+        return f"{step} dropped it, because {explanation(reason)}; {remedy}"
+
+    def shorten(self, step: str, time: int) -> None:
+        """Note that a step's size limit has ended the revisions of its results up to an event time."""
+        if self.clock.rules.revises:
+            self.recent.shortened[step] = max(time, self.recent.shortened.get(step, time))
+
+    def keep(self, record: OriginalRecord, reason: str, message: str) -> None:
+        """Write a record that a step has missed to the topic for late records, if there is one."""
+        if reason == FUTURE and self.source.dead_letters is not None:
+            ahead = f"the timestamp is more than {self.source.ahead_ms} ms ahead of the clock"
+            self.dead_letter(record, MISSED[reason], ahead)
+        elif self.late_topic is not None:
+            self._write_letter(self.late_topic, record, MISSED[reason], message, "", keeps_timestamp=False)
+
+    def drop_missed(self, step: str, reason: str, count: int, records: Sequence[OriginalRecord]) -> None:
+        """Count and keep the `count` records that a step has missed after its input was repartitioned.
+
+        `records` has what is left of them. Without a topic for late records, a few examples are enough.
+        """
+        message = self.miss(step, reason, count, records[-1])
+        self.dropped[reason] += count
+        for record in records[-_EXAMPLES:]:
+            self.remember(reason, record[:3], message)
+        for record in records:
+            self.keep(record, reason, message)
 
     def fail(self, record: OriginalRecord, error: Exception, count: int = 1) -> None:
         """Report a failed record and write its dead letter. Raise TaskFailed if the stream tolerates no errors.
@@ -164,22 +203,29 @@ class ErrorPolicy:
                 f"{message}; its dead letter would be read again forever, "
                 "so dead_letters= must differ from the stream's own topic",
             )
+        topic = self.source.dead_letters
+        self._write_letter(topic, record, exception, message, stack, keeps_timestamp=self.keeps_timestamps)
+
+    def _write_letter(
+        self, topic: str, record: OriginalRecord, exception: str, message: str, stack: str, *, keeps_timestamp: bool
+    ) -> None:
+        """Write a record to a topic, with headers that say where it is from and why it was not processed."""
         details = {"exception": exception, "message": message[:_MESSAGE_MAX], "topic": record.topic}
         details |= {"partition": str(record.partition), "offset": str(-1 if record.offset is None else record.offset)}
         if stack:
             details["stacktrace"] = stack
-        if not self.keeps_timestamps and record.timestamp is not None:
+        if not keeps_timestamp and record.timestamp is not None:
             details["timestamp"] = str(record.timestamp)
         headers: Headers = [header for header in unpack_headers(record.headers) if not header[0].startswith(_ERRORS)]
         headers += _error_headers(details)
         if self.origins is not None and record.offset is not None:
             headers += self.origins.added_headers(record.topic, record.key, record.value, headers)
         # Leave out a negative or future timestamp, because the broker might reject the dead letter for it.
-        time = record.timestamp if self.keeps_timestamps and 0 <= (record.timestamp or 0) <= self.clock.now_ms else None
+        time = record.timestamp if keeps_timestamp and 0 <= (record.timestamp or 0) <= self.clock.now_ms else None
         try:
-            self.write(self.source.dead_letters, record.key, record.value, time, headers=headers)
+            self.write(topic, record.key, record.value, time, headers=headers)
         except Unwritable as error:
-            self._write_reference(self.source.dead_letters, record, details | {"omitted": str(error)})
+            self._write_reference(topic, record, details | {"omitted": str(error)})
 
     def _write_reference(self, topic: str, record: OriginalRecord, details: dict[str, str]) -> None:
         """Replace a rejected dead letter with a small one that only says where the record is.
@@ -203,9 +249,11 @@ class DroppedRecords:
     def __init__(self, policy: ErrorPolicy, count: int, original: Callable[[int], OriginalRecord]) -> None:
         self.original = original
         self.spans = policy.clock.spans
+        self.horizon = UNKNOWN if policy.horizon is None else policy.horizon.time
         self._policy = policy
         self._counted = np.zeros(count, np.bool_)
         self._reported: set[int] = set()
+        self._kept: set[int] = set()
         self._unmarked: list[pl.DataFrame] = []
         self._old_values: Places | None = None
         # Failures are ignored for the retractions at these indexes. The results to retract are read from a store, so
@@ -227,14 +275,14 @@ class DroppedRecords:
                 self._counted[self._old_values] = True
         self._unmarked.clear()
 
-    def count(self, reason: str, places: npt.ArrayLike) -> None:
+    def count(self, reason: str, places: npt.ArrayLike, message: str = "") -> None:
         """Count the records at these indexes as dropped, and keep a few as examples."""
         self._find_old_values()
         at = np.unique(np.asarray(places, np.int64))
         at = at[~self._counted[at]]
         self._policy.dropped[reason] += len(at)
         for place in at[-_EXAMPLES:].tolist():
-            self._policy.remember(reason, self.original(place)[:3])
+            self._policy.remember(reason, self.original(place)[:3], message)
         self._counted[at] = True
 
     def fail(self, place: int, error: Exception) -> None:
@@ -250,13 +298,16 @@ class DroppedRecords:
             self._policy.fail(self.original(place), error, count=0 if self._counted[place] else 1)
             self._counted[place] = True
 
-    def future(self, places: Places) -> None:
-        """Count the records whose timestamps are too far in the future, and write their dead letters."""
-        self.count(FUTURE, places)
-        message = f"the timestamp is more than {self._policy.source.ahead_ms} ms ahead of the clock"
-        for place in sorted(set(places.tolist()) - self._reported):
-            self._reported.add(place)
-            self._policy.dead_letter(self.original(place), "FutureTimestamp", message)
+    def missed(self, step: str, reason: str, places: Places) -> None:
+        """Count and keep the records that a step drops for a reason of `MISSED`. A record is kept only once."""
+        policy = self._policy
+        distinct = np.unique(places)
+        message = policy.miss(step, reason, len(distinct), self.original(int(distinct[-1])))
+        self.count(reason, distinct, message)
+        if reason == FUTURE or policy.late_topic is not None:
+            for place in sorted(set(distinct.tolist()) - self._reported - self._kept):
+                (self._reported if reason == FUTURE else self._kept).add(place)
+                policy.keep(self.original(place), reason, message)
 
     def attempt(self, batch: ColumnBatch, compute: Callable[[ColumnBatch], T]) -> Iterator[T]:
         """Yield the results of `compute` for a batch, leaving out and reporting the records that fail.
@@ -295,6 +346,14 @@ def reported_row(frame: pl.DataFrame, at: int = 0) -> dict[str, Any]:
         with suppress(*RECORD_ERRORS):
             (row[column.name],) = column.to_list()
     return row
+
+
+def reported_rows(frame: pl.DataFrame) -> list[dict[str, Any]]:
+    """Do the same as `reported_row` for all rows of a frame."""
+    try:
+        return frame.to_dicts()
+    except RECORD_ERRORS:
+        return [reported_row(frame, at) for at in range(frame.height)]
 
 
 def _changes_hint(record: OriginalRecord, source: SourceNode) -> str:

@@ -57,6 +57,8 @@ class InputProgress(NamedTuple):
 
     A record can still arrive with a stream time before the watermark in two cases: its topic has gained a partition, or
     it corrects an earlier result. If the state that it needs is gone, drop it as EXPIRED.
+
+    If late records revise an operator's results, `combined.shown` is its `StepHorizon` instead, which may move back.
     """
 
     combined: TimeProgress
@@ -109,7 +111,10 @@ class StepContext(Protocol):
         """Return whether the input tolerates failed records, so that `fail` returns instead of raising."""
 
     def drop(self, reason: str, frame: pl.DataFrame) -> None:
-        """Count the rows of an input frame as dropped."""
+        """Count the rows of an input frame as dropped. Rows that are dropped because of their time may be kept."""
+
+    def shorten(self, time: int) -> None:
+        """Report that `revise_bytes` has ended the revisions of the results up to an event time."""
 
     def fail(self, input: int, row: Mapping[str, Any], error: Exception) -> None:
         """Report a failed row to the input's error policy. `row` must have at least a GROUP_KEY."""

@@ -1,6 +1,6 @@
 """Explains the reasons for dropped records, and keeps the positions of the last few as examples.
 
-Records dropped as `unmatched` or `duplicate` cause no warning, because the program drops them on purpose.
+Records dropped as `unmatched`, `duplicate` or `retracted` cause no warning, because the program drops them on purpose.
 """
 
 from __future__ import annotations
@@ -8,6 +8,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from moldau.client.pipeline.model import PipelineError, RecordPosition
+from moldau.client.pipeline.reports import MissedRecords
+from moldau.core.base.defaults import choice_of
+from moldau.streams.dsl.time_rules import LATE_RECORDS, REVISE_BYTES, REVISE_MS, TimeRules
 from moldau.worker.failures import MESSAGE_MAX, RECENT_MAX, printable
 
 _Drop = tuple[str, int, int | None]  # topic, partition and offset; a table's result has no offset
@@ -19,12 +22,34 @@ _EXPLANATIONS = {
     "duplicate": "it repeats an earlier record",
     "duplicate-key": "several rows of a re-keyed table have this key, and only one is visible",
     "repeated": "the CDC connector has read the row again; set repeated_rows=True to keep such rows",
-    "late": "its grace had passed",
+    "late": "it came after its result was final",
+    "revised": "it revises a result that the step cannot take back",
+    "retracted": "it takes back a result that a processor has received",
     "expired": "the window or the table version that it needs was deleted",
     "future": "its timestamp is too far ahead of the clock",
     "broken": "it cannot be decoded, processed or written",
 }
-_INTENDED = frozenset(("unmatched", "duplicate"))
+_INTENDED = frozenset(("unmatched", "duplicate", "retracted"))
+
+
+def explanation(reason: str) -> str:
+    """Return the cause for which records are dropped under a reason."""
+    return _EXPLANATIONS[reason]
+
+
+def missed_remedy(reason: str, rules: TimeRules) -> str:
+    """Return the setting with which a step would have used a record that it has dropped because of its time."""
+    if reason == "future":
+        return "to use such records, raise ahead of their input"
+    if reason == "revised":
+        return "to get fewer revisions, raise grace of the step before it"
+    if not rules.revises and reason == "late":
+        return f"to use such records, raise grace, or set {LATE_RECORDS}=revise, as {choice_of(LATE_RECORDS)} does"
+    if reason == "late":
+        return f"to use such records, raise revise_for or {REVISE_MS}, or grace of a lookup"
+    return (
+        f"to use such records, raise revise_for or {REVISE_MS}, revise_bytes or {REVISE_BYTES}, or a lookup's history"
+    )
 
 
 def describe_drops(counts: Mapping[str, int]) -> str:
@@ -36,11 +61,26 @@ def describe_drops(counts: Mapping[str, int]) -> str:
 class RecentDrops:
     """Remembers the last few dropped records for each reason. A record that is dropped again is listed once.
 
-    Only one thread may call `add`, but any thread may call `errors`.
+    It also counts the records that each step has missed because of their time. Only one thread may change an instance,
+    but any thread may read it.
     """
 
     def __init__(self) -> None:
         self._drops: dict[str, dict[_Drop, tuple[int, str]]] = {}
+        self._missed: dict[str, dict[str, MissedRecords]] = {}  # by step and reason
+        # By step: the event time up to which its size limit has ended revisions, although their time had not passed.
+        self.shortened: dict[str, int] = {}
+
+    def miss(self, step: str, reason: str, count: int, example: _Drop, remedy: str) -> None:
+        """Add to the count of the records that a step has missed."""
+        reasons = self._missed.setdefault(step, {})
+        total = count + (reasons[reason].count if reason in reasons else 0)
+        topic, partition, offset = example
+        position = None if offset is None else RecordPosition(topic, partition, offset)
+        reasons[reason] = MissedRecords(reason, total, f"{_EXPLANATIONS[reason]}; {remedy}", position)
+
+    def missed_by(self, step: str) -> list[MissedRecords]:
+        return list(self._missed.get(step, {}).copy().values())
 
     def add(self, reason: str, drop: _Drop, now_ms: int, message: str = "") -> None:
         """Remember a dropped record. Only the last few records are kept for each reason."""

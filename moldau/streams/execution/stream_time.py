@@ -7,9 +7,12 @@ A partition is idle when it has been read to its end and has received nothing fo
 only empty partitions are idle. A step's watermark is the lowest stream time of its active partitions. While all
 partitions are idle, the watermark advances with the clock.
 
-A record is late only if the timestamps of other records have moved past the end of its window. A window may close
-sooner because its partitions are idle. A record that arrives then is not late, and corrects the window's result.
-`TimeProgress` therefore has two times: one from the data alone, and one that includes idle time.
+If the program does not await quiet partitions, a partition is idle whenever it has been read to its end. Only the
+steps that cannot take back what time causes still wait for `idle`, which then counts from the last advance of the
+stream time. A clock that stands still or jumps back therefore delays no other partition.
+
+A window may close before the timestamps of all partitions have passed its end. A record that arrives then corrects the
+window's result. `TimeProgress` therefore has two times: one from the data alone, and one that includes idle time.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ from enum import Enum
 import numpy as np
 import numpy.typing as npt
 
+from moldau.streams.dsl.time_rules import TimeRules
 from moldau.streams.dsl.topology import SourceNode
 from moldau.streams.execution.step_costs import StepCosts
 from moldau.streams.execution.user_loop import UserLoop
@@ -33,6 +37,8 @@ from moldau.worker.tracing import Tracer
 Timestamps = npt.NDArray[np.int64]
 
 REPEAT_MS = 10_000
+# This replaces REPEAT_MS if quiet partitions are not awaited. A process that falls silent then counts as behind.
+HEARTBEAT_MS = 1000
 
 # The minimum interval between broadcasts of an idle partition's stream time. That time follows the clock, so it is
 # always changing, and each broadcast costs a transaction.
@@ -64,7 +70,9 @@ class EngineClock:
     user_loop: UserLoop = field(default_factory=UserLoop)
     size_limit: SizeLimit = field(default_factory=SizeLimit)
     costs: StepCosts = field(default_factory=StepCosts)
+    rules: TimeRules = field(default_factory=TimeRules)  # set by the engine
     rebalances: int = 0
+    commits: int = 0
     is_replay: bool = False  # true during a rebuild
     checks_timers: bool = True  # whether this commit also runs the stages that have no new input
     spans: ProgramSpans | None = None  # This and `causes` are None unless tracing is on.
@@ -82,7 +90,7 @@ class EngineClock:
         with `--once` resends them only after a rebalance, because periodic messages could keep a slow program from ever
         finishing.
         """
-        return self.rebalances if self.once else now_ms // REPEAT_MS
+        return self.rebalances if self.once else now_ms // (REPEAT_MS if self.rules.awaits_quiet else HEARTBEAT_MS)
 
 
 class StreamTime:
@@ -96,6 +104,8 @@ class StreamTime:
         self._earlier_quiet_ms = int(quiet or 0)  # how long the partition had been silent before the last restart
         self._quiet_since_ms: int | None = None
         self._quiet_ms = 0
+        self._advanced_ms = UNKNOWN  # when the stream time last advanced, if quiet partitions are not awaited
+        self._drained_at = -1  # the number of the last commit before which the partition was read to its end
 
     def encode(self) -> str:
         """Return the stream time and how long the partition has been silent, as text for the offset metadata."""
@@ -109,23 +119,23 @@ class StreamTime:
 
         A record that is too far ahead of the clock gets FUTURE.
         """
-        self._quiet_since_ms = None
-        self._quiet_ms = 0
-        self._earlier_quiet_ms = 0
         running = np.maximum.accumulate(timestamps)
         future = None
         if running[-1] > self._clock.now_ms:
             future, limit = self._future(timestamps)
             running = np.minimum(np.maximum.accumulate(np.where(future, UNKNOWN, timestamps)), limit)
         running = np.maximum(running, self.shown)
-        self.shown = int(running[-1])
+        self.observe_past(int(running[-1]))
         return running if future is None else np.where(future, FUTURE, running)
 
     def observe_past(self, timestamp: int) -> int:
         """Do the same as `observe` for one timestamp that is not ahead of the clock."""
-        self._quiet_since_ms = None
-        self._quiet_ms = self._earlier_quiet_ms = 0
-        self.shown = max(timestamp, self.shown)
+        self._drained_at = -1
+        if timestamp > self.shown or self._clock.rules.awaits_quiet:
+            self._quiet_since_ms = None
+            self._quiet_ms = self._earlier_quiet_ms = 0
+            self._advanced_ms = UNKNOWN if self._clock.rules.awaits_quiet else self._clock.now_ms
+            self.shown = max(timestamp, self.shown)
         return self.shown
 
     def _future(self, timestamps: Timestamps) -> tuple[npt.NDArray[np.bool_], int]:
@@ -145,13 +155,29 @@ class StreamTime:
         return future, latest
 
     def wait(self, fetched_ms: int) -> None:
-        """Note an empty fetch at the high watermark."""
+        """Note that a fetch at this time has reached the high watermark."""
+        self._drained_at = self._clock.commits
         if self._quiet_since_ms is None:
-            self._quiet_since_ms = fetched_ms
+            self._quiet_since_ms = max(fetched_ms, self._advanced_ms)
         self._quiet_ms = max(self._quiet_ms, fetched_ms - self._quiet_since_ms)
 
     def progress(self) -> TimeProgress:
         """Return the partition's stream time, and whether it is idle or has ended."""
+        if self._clock.rules.awaits_quiet or self._source.idle_ms is None:
+            return self._after_idle()
+        if self._drained_at != self._clock.commits:
+            return TimeProgress(self.shown, self.shown)
+        if self._clock.once or self.shown == UNKNOWN:
+            return TimeProgress(self.shown, self.shown, idle=True, ended=self._clock.once)
+        return TimeProgress(self.shown, self.shown + self._earlier_quiet_ms + self._quiet_ms, idle=True)
+
+    def patient_progress(self) -> TimeProgress:
+        """Return the progress for steps that wait for `idle`, although the program does not await quiet partitions."""
+        progress = self.progress()
+        return self._after_idle()._replace(drained=True) if progress.idle and self._source.idle_ms else progress
+
+    def _after_idle(self) -> TimeProgress:
+        """Return the progress by which a partition is idle only after it has been quiet for `idle`."""
         idle_ms = self._source.idle_ms
         empty = self.shown == UNKNOWN
         if self._quiet_since_ms is not None:

@@ -6,14 +6,15 @@
     "n"                                   the next number
     "r" + record key                      an expiring marker: a result with this key was retracted too late
 
-Windows also close when the input is idle, because one quiet partition would otherwise hold back every result. Such a
-window may be revised later, when its result has already been passed on as final. The retraction and the revision are
-then reported as failures to the error policy.
+A closed window may be revised when its result has already been passed on. If late records revise, the new result is
+passed on with the header `moldau.revision`, or is dropped if the next step cannot use it. Otherwise the retraction and
+the revision are reported as failures to the error policy.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterator, Sequence
 from functools import partial
 from hashlib import blake2b
 from heapq import merge
@@ -23,13 +24,14 @@ from typing import NamedTuple
 import msgspec
 import polars as pl
 
+from moldau.core.base.defaults import new_default_advice
 from moldau.streams.aggregation.partial.result_headers import EARLY, REVISION
 from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, STREAM_TIME, TIME
 from moldau.streams.columnar.frames import cells
-from moldau.streams.columnar.headers import unpack_headers
+from moldau.streams.columnar.headers import pack_headers, unpack_headers
 from moldau.streams.dsl.final_results import FinalResultsNode
-from moldau.streams.dsl.topology import REVISE_FOR
-from moldau.streams.dsl.windows import milliseconds
+from moldau.streams.dsl.time_rules import LATE_RECORDS
+from moldau.streams.execution.error_handling import RETRACTED, REVISED
 from moldau.streams.execution.input_rows import Sender
 from moldau.streams.execution.operator import VALUE, InputProgress, OperatorContext, PartitionOperator
 from moldau.streams.state.keyed_store import key_time, time_key
@@ -40,7 +42,6 @@ _HELD = b"h"
 _INDEX = b"i"
 _NEXT_NUMBER = b"n"
 _RETRACTED = b"r"
-_RETRACTED_MS = milliseconds(REVISE_FOR, "revise_for")
 _SCHEMA = {STREAM_TIME: pl.Int64, TIME: pl.Int64, KEY: pl.Binary, VALUE: pl.Binary, HEADERS: pl.Binary}
 
 
@@ -66,6 +67,8 @@ class FinalResults(PartitionOperator):
 
     def __init__(self, node: FinalResultsNode, context: OperatorContext) -> None:
         self._reader = node.reader
+        self._passes_revisions = node.passes_revisions
+        self._revises = context.clock.rules.revises
         self._context = context
         self._store = context.store
         self._next_number = key_time(self._store.get(_NEXT_NUMBER) or time_key(0))
@@ -73,15 +76,59 @@ class FinalResults(PartitionOperator):
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
         """Hold new results, and remove retracted ones. The retraction of an already emitted result fails."""
         results = map(HeldResult, *(cells(frame, name, None) for name in _SCHEMA))
-        for result, change in zip(results, cells(frame, CHANGE, 1), strict=True):
+        changes = list(zip(results, cells(frame, CHANGE, 1), strict=True))
+        (self._add_revising if self._revises else self._add_final)(sender, changes)
+        self._store.put(_NEXT_NUMBER, time_key(self._next_number))
+
+    def _add_final(self, sender: Sender, changes: Sequence[tuple[HeldResult, int]]) -> None:
+        """Apply changes, and report those that retract an emitted result as failures."""
+        for result, change in changes:
             if change > 0:
                 self._hold(sender, result)
-            # A retraction's headers do not show whether it refers to an early or a final result. Look for an early
-            # result first.
-            elif not any(self._remove(sender, result._replace(headers=headers)) for headers in (EARLY, None)):
+            elif self._cancel(sender, result) is None:
                 self._reject(result)
-                self._store.put(_RETRACTED + (result.key or b""), b"", self._context.clock.now_ms + _RETRACTED_MS)
-        self._store.put(_NEXT_NUMBER, time_key(self._next_number))
+                self._mark_retracted(result.key)
+
+    def _add_revising(self, sender: Sender, changes: Sequence[tuple[HeldResult, int]]) -> None:
+        """Apply changes, and give exactly those results a revision header that replace an emitted result.
+
+        Such a result usually has the key and the time of the retracted one. That of a session or a join may have
+        another time, and that of a session may come in a later commit.
+        """
+        inserted = {(result.key, result.time) for result, change in changes if change > 0}
+        replaced: Counter[tuple[bytes | None, int | None]] = Counter()  # None stands for any time
+        withdrawn: list[HeldResult] = []
+        for result, change in changes:
+            if change > 0:
+                place = next((at for at in ((result.key, result.time), (result.key, None)) if replaced[at]), None)
+                if place is not None:
+                    replaced[place] -= 1
+                self._hold(sender, _marked(result, is_revision=place is not None or self._take_mark(result)))
+            elif (held := self._cancel(sender, result)) is None or _is_revision(held):
+                is_replaced = (result.key, result.time) in inserted
+                replaced[result.key, result.time if is_replaced else None] += 1
+                withdrawn += [] if is_replaced or held is not None else [result]
+        for key, _ in +replaced:
+            self._mark_retracted(key)
+        if withdrawn:
+            self._context.drop(RETRACTED if self._passes_revisions else REVISED, _frame(withdrawn))
+
+    def _cancel(self, sender: Sender, retraction: HeldResult) -> HeldResult | None:
+        """Remove and return the held result that a retraction refers to. Return None if it has been emitted."""
+        # A retraction's headers do not show whether it refers to an early or a final result.
+        return self._remove(sender, retraction._replace(headers=EARLY)) or self._remove(
+            sender, retraction._replace(headers=None)
+        )
+
+    def _mark_retracted(self, key: bytes | None) -> None:
+        clock = self._context.clock
+        self._store.put(_RETRACTED + (key or b""), b"", clock.now_ms + clock.rules.revise_ms)
+
+    def _take_mark(self, result: HeldResult) -> bool:
+        """Return whether a result replaces one that an earlier commit has retracted, and forget that retraction."""
+        if is_marked := bool(result.headers) and self._replaces_released(result):
+            self._store.delete(_RETRACTED + (result.key or b""))
+        return is_marked
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
         """Emit the buffered results of closed windows, and return the time progress of the output."""
@@ -98,15 +145,17 @@ class FinalResults(PartitionOperator):
         self._store.put(_held_key(sender, result.stream_time) + time_key(self._next_number), _encode(result))
         self._next_number += 1
 
-    def _remove(self, sender: Sender, result: HeldResult) -> bool:
-        """Remove the first held result that equals `result`. Return whether there was one."""
+    def _remove(self, sender: Sender, result: HeldResult) -> HeldResult | None:
+        """Remove and return the first held result that equals `result`, or return None if there is none."""
         index = _index_key(sender, result)
         if (equal := self._store.get(index)) is None:
-            return False
+            return None
         first, *others = _decode_numbers(equal)
         self._store.put_or_delete(index, _encode(others) if others else None)
-        self._store.delete(_held_key(sender, result.stream_time) + time_key(first))
-        return True
+        held = _held_key(sender, result.stream_time) + time_key(first)
+        removed = _decode_result(self._store.get(held) or b"")
+        self._store.delete(held)
+        return removed
 
     def _closed(self, progress: InputProgress) -> Iterator[tuple[int, Sender, HeldResult]]:
         """Yield the held results whose windows have closed, in the order of their stream times."""
@@ -130,14 +179,19 @@ class FinalResults(PartitionOperator):
         """Emit a batch of results of closed windows, and return the number handled. `most` limits the batch size."""
         closed = list(islice(self._closed(progress), most))
         results = []
+        revisions = []
         for _, sender, result in closed:
             self._remove(sender, result)
-            if result.headers and self._replaces_released(result):
+            if self._revises and not self._passes_revisions and _is_revision(result):
+                revisions.append(result)
+            elif not self._revises and result.headers and self._replaces_released(result):
                 self._reject(result)
             else:
                 results.append(result)
+        if revisions:
+            self._context.drop(REVISED, _frame(revisions))
         if results:
-            frame = pl.DataFrame(dict(zip(_SCHEMA, zip(*results, strict=True), strict=True)), _SCHEMA)
+            frame = _frame(results)
             self._context.emit(frame, self._context.values(0, frame))
         return len(closed)
 
@@ -147,8 +201,7 @@ class FinalResults(PartitionOperator):
         The header `moldau.revision` is not enough to tell. When a window is revised, even a group that appears in it
         for the first time gets that header.
         """
-        is_revision = any(name == REVISION for name, _ in unpack_headers(result.headers))
-        return is_revision and self._store.get(_RETRACTED + (result.key or b"")) is not None
+        return _is_revision(result) and self._store.get(_RETRACTED + (result.key or b"")) is not None
 
     def _reject(self, result: HeldResult) -> None:
         """Report a result that changed after it was emitted as final."""
@@ -156,9 +209,26 @@ class FinalResults(PartitionOperator):
             f"the result for key {result.key!r} at {result.time} has changed, but {self._reader} has already "
             "processed the old result. The window closed while the input was idle, and more records arrived later. "
             "To prevent this, set idle=None on the stream, or a longer grace, and start once with --rebuild-all. To "
-            "continue without the correction, set dead_letters= or errors='skip' on the stream"
+            "continue without the correction, set dead_letters= or errors='skip' on the stream. "
+            + new_default_advice(LATE_RECORDS)
         )
         self._context.fail(0, dict(zip(_SCHEMA, result, strict=True)), error)
+
+
+def _frame(results: Sequence[HeldResult]) -> pl.DataFrame:
+    return pl.DataFrame(dict(zip(_SCHEMA, zip(*results, strict=True), strict=True)), _SCHEMA)
+
+
+def _is_revision(result: HeldResult) -> bool:
+    return bool(result.headers) and any(name == REVISION for name, _ in unpack_headers(result.headers))
+
+
+def _marked(result: HeldResult, *, is_revision: bool) -> HeldResult:
+    """Return a result that has the header `moldau.revision` if it is a revision, and only then."""
+    if is_revision == _is_revision(result):
+        return result
+    headers = [header for header in unpack_headers(result.headers) if header[0] != REVISION]
+    return result._replace(headers=pack_headers([*headers, (REVISION, "1")] if is_revision else headers))
 
 
 def _held_key(sender: Sender, stream_time: int) -> bytes:

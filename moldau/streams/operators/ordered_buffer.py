@@ -2,7 +2,7 @@
 
 The order is (stream time, input, sender's partition, arrival). For source partitions, this is the order of Kafka
 Streams, which always takes the oldest next record. A row is released when no active sender can send an earlier one.
-Idle and ended senders are not waited for.
+Senders that are idle, drained or ended are not waited for.
 
 A sender is one partition of one input. A source partition's stream time never decreases, so its rows form one queue. A
 repartition topic mixes rows from several source partitions, so their times can go backwards. Each batch of such rows is
@@ -25,7 +25,8 @@ from moldau.streams.columnar.batch import CHANGE, ChangeKind
 from moldau.streams.columnar.owners import Span
 from moldau.streams.columnar.row_ranges import RowRange, gathered
 from moldau.streams.dsl.plan import OperatorPlan
-from moldau.streams.dsl.topology import REVISE_FOR, SourceNode
+from moldau.streams.dsl.time_rules import TimeRules
+from moldau.streams.dsl.topology import SourceNode
 from moldau.streams.execution.input_rows import InputRows
 from moldau.streams.execution.operator import InputProgress, OperatorContext, PartitionState, StepContext
 from moldau.streams.execution.stream_time import Timestamps
@@ -34,7 +35,7 @@ from moldau.streams.state.time_progress import FUTURE, TimeProgress
 
 _NAME = struct.Struct(">HIQ")  # encodes a queue's name from its input, partition and run number
 _LAST_RUN = 1 << 63
-_IDLE_KEEP_MS = int(REVISE_FOR.total_seconds() * 1000)
+_IDLE_KEEP_MS = TimeRules().revise_ms
 
 QueueId = tuple[int, int, int]
 OrderKey = tuple[int, QueueId]
@@ -86,7 +87,7 @@ class OrderedBuffer(PartitionState):
     def expired_before(self, progress: InputProgress) -> int:
         """Return the time before which no more records are expected. Older state may be deleted.
 
-        An idle input partition may still deliver old records, so it holds this time back, but by at most REVISE_FOR.
+        An idle input partition may still deliver old records, so it holds this time back, but by at most a day.
         """
         return min(self.next_time, max(progress.combined.shown, progress.combined.closing - _IDLE_KEEP_MS))
 
@@ -126,7 +127,9 @@ class OrderedInput:
         senders = progress.senders.items() if waits and self._unfinished else ()
         # The lowest sort key that a future row of each active sender can have, if none of its rows is waiting.
         self._floors = sorted(
-            (sent.closing, (*sender, _LAST_RUN)) for sender, sent in senders if not sent.idle and not sent.ended
+            (sent.closing, (*sender, _LAST_RUN))
+            for sender, sent in senders
+            if not (sent.idle or sent.ended or sent.drained)
         )
         self._peeked: list[RowQueue] = []
         self._origins: Timestamps = np.empty(0, np.int64)  # for each peeked row, the index of its queue in `_peeked`
@@ -160,6 +163,10 @@ class OrderedInput:
                 queue.consume(rows)
         for partition in self._emptied if count == len(self._origins) else ():
             del self._unfinished[partition]
+
+    def pause(self, partition: int) -> None:
+        """Release no more rows of a partition in this commit."""
+        self._unfinished.pop(partition, None)
 
     def _limit(self, buffer: OrderedBuffer) -> OrderKey:
         """Return the lowest sort key that a future row can have. Buffered rows up to that key can be released."""

@@ -4,6 +4,9 @@ A timer for time T fires after all records with a stream time before T, and befo
 used only to learn that no more records before T will arrive, so the order of calls does not depend on batching. An idle
 input can change the order: a timer may then fire before older records that arrive later.
 
+If the program does not await quiet partitions, only timers wait for them. A record then overtakes the timers of other
+keys, but waits for an earlier timer of its own key.
+
 A failed call leaves no state change, timer or output, and a failed timer does not fire again. If failures are
 tolerated, the key's state is serialized after each call, so that it can be restored if the next call fails.
 """
@@ -30,9 +33,10 @@ from moldau.streams.execution.step_kind import Traits, ValueForm
 from moldau.streams.execution.table_queries import QueryableStates
 from moldau.streams.operators.ordered_buffer import OrderedBuffer, OrderedInput, OrderedRows, input_values
 from moldau.streams.operators.processor_context import CallContext
+from moldau.streams.operators.sorting_buffer import SortingBuffer
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.processor_state import EVENT_TIMERS, EXPIRIES, NEVER, WALL_TIMERS, KeyState, ProcessorStates
-from moldau.streams.state.time_progress import TimeProgress
+from moldau.streams.state.time_progress import FUTURE, UNKNOWN, TimeProgress
 from moldau.worker.user_code import sync_result
 
 _LOADED_KEYS = 4096
@@ -56,10 +60,15 @@ class ProcessorPartition(OrderedBuffer, QueryableStates):
         super().__init__(context)
         self.states = processor_states(context.plan, context.store)
         self.context = context
+        self.sorting = SortingBuffer(context.store)
         self._committed = self.states.reading(cast(KeyedStore, context.store.view))
 
     def is_due(self, now_ms: int) -> bool:
         return self.states.first(WALL_TIMERS) <= now_ms
+
+    @property
+    def next_time(self) -> int:
+        return min(super().next_time, self.sorting.next_time)
 
     def replay_problem(self) -> str:
         if self.states.first(WALL_TIMERS) == NEVER:
@@ -97,14 +106,16 @@ class ProcessOperator(Operator[ProcessorPartition]):
         self._fence = (NEVER, b"")
         # `_most` is the limit on the timers that one call of `_work` may fire, and `_fired` counts them.
         self._most = self._fired = 0
+        self._timers_until = NEVER  # Later timers wait for a quiet partition to become idle.
+        self._is_paused = False  # whether the current partition's next record waits for such a timer
         # Also limit the outputs of each call of `_work`, because later steps may run slow user functions on each
         # output.
         self._calls_functions = any(map(calls_functions, context.plan.step.next))
         self._most_outputs = 1 if self._calls_functions else NEVER
 
     @staticmethod
-    def traits(_node: ProcessNode) -> Traits:
-        return Traits(follows_clock=True, value_form=ValueForm.ANY_JSON)
+    def traits(node: ProcessNode) -> Traits:
+        return Traits(follows_clock=True, grace_ms=node.grace_ms, value_form=ValueForm.ANY_JSON)
 
     def open(self, context: OperatorContext) -> ProcessorPartition:
         return ProcessorPartition(context)
@@ -118,7 +129,12 @@ class ProcessOperator(Operator[ProcessorPartition]):
     ) -> list[TimeProgress]:
         """Run the user's processor on pending records and due timers, and return the outputs' time progress."""
         self._ctx.now = now_ms
-        ordered = OrderedInput(states, inputs, progress)
+        if self._node.grace_ms or any(partition.sorting.next_time != FUTURE for partition in states.values()):
+            progress = _delayed(progress, self._node.grace_ms)
+            inputs = self._sorted(states, inputs, progress.combined.closing)
+        quiet = (sent for sent in progress.senders.values() if sent.drained and not (sent.idle or sent.ended))
+        self._timers_until = NEVER if self._node.grace_ms else min((sent.closing for sent in quiet), default=NEVER)
+        ordered = OrderedInput(states, inputs, progress, waits=not self._node.grace_ms)
         is_done = self._context.in_pieces(partial(self._work, states, ordered, progress))
         results = []
         for partition in states.values():
@@ -126,6 +142,16 @@ class ProcessOperator(Operator[ProcessorPartition]):
             result = partition.save(progress)
             results.append(result if is_done else result.held_back(partition.states.first(EVENT_TIMERS)))
         return results
+
+    def _sorted(
+        self, states: Mapping[int, ProcessorPartition], inputs: Sequence[InputRows], until: int
+    ) -> list[InputRows]:
+        """Hold the new rows, and return the rows up to a time in the order of their timestamps."""
+        for rows in inputs:
+            for owner, _, frame in rows._replace(senders=0).frames():
+                states[owner].sorting.add(rows.input, frame)
+        taken = ((number, partition.sorting.take(until)) for number, partition in states.items())
+        return [InputRows(input, frame, number, 0) for number, frames in taken for input, frame in frames]
 
     def _work(
         self, partitions: Mapping[int, ProcessorPartition], ordered: OrderedInput, progress: InputProgress, most: int
@@ -144,6 +170,7 @@ class ProcessOperator(Operator[ProcessorPartition]):
         keys = [] if rows is None else rows.frame[GROUP_KEY].to_list()
         emitted: list[Span] = []
         done = expired = 0
+        self._is_paused = False
         for number, self._partition in partitions.items():
             first_output = len(ctx.outputs)
             stop = stops.get(number, done)
@@ -155,11 +182,13 @@ class ProcessOperator(Operator[ProcessorPartition]):
                 break
         if rows is not None:
             ordered.consume(done)
+        if self._is_paused:
+            ordered.pause(self._partition.context.partition)
         if emitted:
             emit = partial(self._emit, span_owners(emitted))
             budget = self._context.clock.budget
             self._most_outputs = budget.run(emit, self._most_outputs, calls_functions=self._calls_functions) or 1
-        return done + self._fired + expired
+        return done + self._fired + expired + self._is_paused
 
     def _run_partition(self, progress: InputProgress, keys: list[bytes], start: int, records: Iterator[_Record]) -> int:
         """Process the current partition's records and timers. Return the number of records processed.
@@ -171,7 +200,7 @@ class ProcessOperator(Operator[ProcessorPartition]):
         states = partition.states
         fired = self._fired
         if self._rows is not None and keys:
-            until = self._rows.times.item(start + len(keys) - 1)
+            until = min(self._rows.times.item(start + len(keys) - 1), self._timers_until)
         elif (until := progress.combined.closing) >= states.first(EVENT_TIMERS):
             until = min(until, partition.next_time)
         ctx.due = states.due(EVENT_TIMERS, until, self._most)  # A sorted list is a valid heap.
@@ -218,6 +247,7 @@ class ProcessOperator(Operator[ProcessorPartition]):
         outputs = ctx.outputs
         most = self._most_outputs
         fence = self._fence[0]
+        timers_until = self._timers_until
         seconds = budget.seconds
         deadline_s = budget.deadline_s
         call = self._call_or_undo if self._is_tolerant else self._call
@@ -226,13 +256,20 @@ class ProcessOperator(Operator[ProcessorPartition]):
             on_record = spans.for_rows(on_record, ctx.frame.slice(start, len(keys)))
         is_plain = not self._is_tolerant and self._node.ttl_ms is None
         for row, key, (value, time, stream_time) in zip(count(start), keys, records, strict=False):
-            if (due and due[0][0] <= stream_time and not self._fire_due(stream_time)) or stream_time >= fence:
+            until = stream_time if stream_time < timers_until else timers_until
+            if (due and due[0][0] <= until and not self._fire_due(until)) or until >= fence:
                 return row - start
             entry = states[key]
+            if stream_time > timers_until and entry.timers and min(entry.timers.values())[0] <= max(time, stream_time):
+                self._is_paused = True
+                return row - start
             # A record with a future timestamp is ahead of stream time, which never exceeds the wall clock. Before
             # processing such a record, fire its key's timers up to its timestamp.
             while time > stream_time and entry.timers and min(entry.timers.values())[0] <= time:
                 self._fire(key, entry, stream_time)
+            has_past = entry.state is not None or entry.timers or entry.wall_timers
+            ctx.is_late = is_late = bool(has_past) and time < entry.newest
+            entry.newest = entry.newest if is_late else time
             ctx.row = row
             ctx.time = time
             ctx.stream_time = stream_time
@@ -297,6 +334,7 @@ class ProcessOperator(Operator[ProcessorPartition]):
             return
         ctx = self._ctx
         ctx.row = None
+        ctx.is_late = False
         ctx.time = time
         ctx.stream_time = stream_time
         ctx.timer = name
@@ -369,3 +407,10 @@ class ProcessOperator(Operator[ProcessorPartition]):
             if entry.expires <= until:
                 entry.state = None
         return len(due)
+
+
+def _delayed(progress: InputProgress, grace_ms: int) -> InputProgress:
+    """Return the progress of the input as it is after a grace period."""
+    time = progress.combined
+    shown, closing = (max(UNKNOWN, each - grace_ms) for each in time[:2])
+    return progress._replace(combined=time._replace(shown=shown, closing=closing))

@@ -15,6 +15,7 @@ import numpy as np
 import polars as pl
 
 from moldau.serialization.structs.shapes import epoch_milliseconds
+from moldau.streams.aggregation.partial.result_headers import REVISION
 from moldau.streams.columnar.batch import HEADERS, KEY, STREAM_TIME, TIME
 from moldau.streams.columnar.frames import drop_columns, frame_of, set_columns, take_rows
 from moldau.streams.columnar.headers import Header, pack_headers, unpack_headers
@@ -40,6 +41,7 @@ class CallContext:
     state: Any = None
     time: int = 0
     now: int = 0
+    is_late: bool = False
     timer: str | None = None
     group: bytes = b""
     entry: KeyState[Any] = field(default_factory=KeyState)
@@ -72,6 +74,10 @@ class CallContext:
     @property
     def headers(self) -> list[Header]:
         return unpack_headers(None if self.row is None or HEADERS not in self.frame else self.frame[HEADERS][self.row])
+
+    @property
+    def is_revision(self) -> bool:
+        return any(name == REVISION for name, _ in self.headers)
 
     def set_timer(self, time: int | datetime, name: str = "", *, wall_clock: bool = False) -> None:
         """Set or replace the current key's timer called `name`, in event time or by the wall clock."""

@@ -14,7 +14,8 @@ def required_acls(plan: ExecutionPlan, transactional_id: str) -> list[RequiredAc
     """
     prefix = f"{plan.app}-"
     created = plan.created_outputs
-    outputs = [topic for topic in (*plan.outputs, *plan.dead_letters) if topic not in created]
+    late = list(filter(None, [plan.own_late_topic]))
+    outputs = [topic for topic in (*plan.outputs, *plan.dead_letters) if topic not in (*created, *late)]
     inputs = [*plan.sources, *(join.what.table.topic for join in plan.joins.values())]
     internal = [topic for topic in plan.inputs if topic not in inputs]
     internal += plan.changelogs
@@ -24,5 +25,6 @@ def required_acls(plan: ExecutionPlan, transactional_id: str) -> list[RequiredAc
         *(RequiredAcl("read", TOPIC, topic) for topic in dict.fromkeys(inputs)),
         *(RequiredAcl("write", TOPIC, topic, is_vital=False) for topic in dict.fromkeys(outputs)),
         *(RequiredAcl("write,create", TOPIC, topic, optional="describe-configs") for topic in created),
+        *(RequiredAcl("write,create", TOPIC, topic, prefix, "describe-configs") for topic in late),
         *(RequiredAcl("read,write,create", TOPIC, topic, prefix, "delete,describe-configs") for topic in internal),
     ]

@@ -11,6 +11,7 @@ from moldau.core.base import defaults
 from moldau.core.base.options import LONG_MAX, option, parse, table
 from moldau.serialization.settings import is_serializer_setting
 from moldau.streams.dsl.consistency import OUTPUT_BYTES_SETTING, STEP_OUTPUT_BYTES
+from moldau.streams.dsl.time_rules import TimeRules, with_defaults
 from moldau.streams.runtime.start_position import SETTING, check_start
 from moldau.worker.listener import ListenerSecurity
 
@@ -19,7 +20,7 @@ DEAD_LETTER_TIME = "moldau.dead.letters.timestamp"
 
 
 @dataclass(frozen=True, slots=True)
-class StreamsConfig:
+class StreamsConfig(TimeRules):
     defaults_name: str = option(defaults.SETTING, "", check=defaults.set_problem, doc=defaults.SETTING_DOC)
     commit_interval_ms: int = option(
         "commit.interval.ms",
@@ -171,12 +172,6 @@ class StreamsConfig:
 def _default_state_dir(environment: Mapping[str, str]) -> str:
     base = environment.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
     return os.path.join("/var/lib" if base.startswith("~") else base, "moldau", "streams")
-
-
-def with_defaults(settings: Mapping[str, str]) -> dict[str, str]:
-    """Return a program's settings together with those of its set of defaults. Raise ConfigError for an unknown set."""
-    chosen = defaults.chosen_set(settings.get(defaults.SETTING))
-    return {**defaults.supplied_settings(chosen, defaults.Part.PROGRAM, settings), **settings}
 
 
 def split_settings(connection: Connection) -> tuple[StreamsConfig, Connection]:

@@ -10,6 +10,7 @@ import logging
 from itertools import chain
 
 from moldau.streams.dsl.operator_traits import TimeWait
+from moldau.streams.dsl.timed_steps import awaits_idle
 from moldau.streams.dsl.topology import OperatorNode, Step
 from moldau.streams.editing.program_graph import ProgramGraph
 from moldau.streams.engine.engine import Partition, StreamEngine
@@ -29,7 +30,7 @@ def warn_of_held_windows(engine: StreamEngine) -> None:
     times = engine.partition_times()
     lags: dict[Partition, int] = {}
     for step in graph.stages:
-        if (wait := _time_wait(step)) is TimeWait.NONE:
+        if (wait := _time_wait(step)) is TimeWait.NONE or not (engine.clock.rules.awaits_quiet or awaits_idle(step)):
             continue
         sources = [times[source] for source in graph.before([step]).intersection(times) if not source.is_table]
         if wait is TimeWait.ALL_SOURCES:

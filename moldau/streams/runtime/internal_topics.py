@@ -58,6 +58,8 @@ def prepare_topics(
             return partitions
         return ensure_topic(cluster, topic, partitions, configs, message_bytes)
 
+    if late_topic := plan.own_late_topic:
+        ensure(late_topic, 1, {"cleanup.policy": "delete"})
     return _partition_counts(cluster, plan, ensure)
 
 

@@ -12,7 +12,7 @@ import logging
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from typing import NamedTuple
 
@@ -471,8 +471,7 @@ class WorkerSession:
         self._engine.reached(reached)
         if self._follows_clock:
             self._report_read_times(reached)
-        for place in self._reader.drained().difference(unfed):
-            self._engine.wait(*place, now_ms if self.once else self._reader.empty_at_ms.get(place))
+        self._report_drained(unfed, now_ms)
         self._engine.clock.now_ms = now_ms
         with self._worker.timeout.working():
             self._engine.commit(now_ms)
@@ -504,6 +503,18 @@ class WorkerSession:
         self.fed, self.dropped = self._engine.fed.copy(), self._engine.dropped.copy()
         self._fed = False
         return True
+
+    def _report_drained(self, unfed: Collection[Partition], now_ms: int) -> None:
+        """Tell the engine which partitions were read to their end. One that has an open transaction was not."""
+        reader = self._reader
+        if self.once or self._worker.options.awaits_quiet:
+            for place in reader.drained().difference(unfed):
+                self._engine.wait(*place, now_ms if self.once else reader.empty_at_ms.get(place))
+            return
+        positions = reader.positions
+        for place, (end, fetched_ms) in reader.timed_ends.items():
+            if positions.get(place, -1) >= end and place not in unfed:
+                self._engine.wait(*place, fetched_ms)
 
     def _report_read_times(self, reached: Mapping[Partition, int]) -> None:
         """Tell the engine up to which wall-clock time each partition was read. Conditions on now() need that."""

@@ -12,6 +12,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta
 from inspect import isroutine
 
 from msgspec import structs
@@ -33,6 +34,7 @@ from moldau.streams.dsl.drawing import graph
 from moldau.streams.dsl.operator_traits import QueriedResults, QueriedState
 from moldau.streams.dsl.plan import ExecutionPlan, TablePlan
 from moldau.streams.dsl.sent_results import calls_function
+from moldau.streams.dsl.time_rules import REVISE_BYTES
 from moldau.streams.dsl.topology import (
     REDUCED,
     WINDOW_END,
@@ -145,12 +147,15 @@ class ProgramStatus:
             return self._described.steps
         times = engine.watermarks()
         costs = engine.clock.costs
+        drops = self._worker.recent_drops
         return [
             structs.replace(
                 step,
                 watermark=times.get(number),
                 seconds=round(costs.seconds.get(number, 0.0), 6),
                 row_by_row=step.row_by_row or costs.row_by_row.get(number, ""),
+                missed=drops.missed_by(_stage_name(step)),
+                notes=step.notes + _shortened_notes(drops.shortened.get(_stage_name(step))),
             )
             for step, number in zip(self._described.steps, self._numbers, strict=True)
         ]
@@ -202,6 +207,19 @@ def _merged(own: ProgramReport, others: Sequence[ProgramReport], processes: int)
     )
 
 
+def _stage_name(step: TopologyStep) -> str:
+    """Return the name of an aggregation or an operator, or "" for any other step."""
+    return step.table or step.name if step.kind in ("aggregate", "operator") else ""
+
+
+def _shortened_notes(time: int | None) -> list[str]:
+    """Return a note if a step's size limit has made the results up to this event time final."""
+    if time is None:
+        return []
+    until = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=time)
+    return [f"its size limit made results up to {until:%Y-%m-%d %H:%M:%S} UTC final early: raise {REVISE_BYTES}"]
+
+
 def _why_row_by_row(step: Step) -> str:
     """Return why a step never works on whole columns, or an empty string if it can."""
     if has_function(step.what) or calls_function(step):
@@ -224,6 +242,8 @@ def described(plan: ExecutionPlan) -> ProgramReport:
             parent=inputs[0] if len(inputs) == 1 else None,
             inputs=inputs,
             row_by_row=_why_row_by_row(step),
+            view=plan.sql_views.get(step.label, "") if isinstance(step.what, AggregationNode | OperatorNode) else "",
+            notes=list(filter(None, [plan.time_note(step)])),
         )
         for step, inputs in graph(plan)
     ]

@@ -30,7 +30,7 @@ from moldau.streams.dsl.topology import LateNode
 from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.errors import MissingSourceTopic, WriteFailed
 from moldau.streams.execution.error_handling import LATE
-from moldau.streams.execution.recent_drops import RecentDrops
+from moldau.streams.execution.recent_drops import RecentDrops, missed_remedy
 from moldau.streams.execution.stream_time import EngineClock
 from moldau.streams.execution.user_loop import UserLoop
 from moldau.streams.execution.work_budget import WorkBudget
@@ -131,6 +131,8 @@ class StreamWorker(WorkerContext):
         Errors that a retry cannot fix are raised, such as TaskFailed, StateMismatch, MissingSourceTopic, LoginFailed
         and CorruptData. With `once`, a lasting outage is raised too.
         """
+        for note in () if self.is_child else filter(None, map(self.plan.time_note, self.plan.steps)):
+            logger.info("%s", note)
         # All sessions share one transactional id, so that a new session immediately aborts the previous session's open
         # transaction.
         with closing(ProcessIdentity(self.plan.app, self.directory)) as identity:
@@ -243,11 +245,10 @@ class StreamWorker(WorkerContext):
         if count and self._warns_of_late:
             self._warns_of_late = False
             logger.warning(
-                "%s drops late records (%d so far), because their windows had closed or a join had stopped waiting for "
-                "them. Raise grace=, or group by the time instead of using a window. If the input comes from another "
-                "program, compute the windows in that program. This is logged only once",
+                "%s drops late records (%d so far), because their results were final; %s. This is logged only once",
                 self.plan.app,
                 count,
+                missed_remedy(LATE, self.options),
             )
 
     def _store_idle_digest(self) -> None:

@@ -30,6 +30,7 @@ class ProgramContext:
     def __init__(self, plan: ExecutionPlan, connection: Connection, stopping: ShutdownFlag, *, once: bool) -> None:
         self.options, self.connection = split_settings(connection)
         self.plan = plan
+        plan.use_time_rules(self.options)
         plan.rounding.setting = self.options.rounding
         plan.view_forms.starts_direct = self.options.direct_views
         self.stopping = stopping

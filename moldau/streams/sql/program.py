@@ -50,6 +50,7 @@ class SqlProgram:
 
     def __init__(self, app: TopicReader) -> None:
         self._texts: dict[str, list[str]] = {}  # maps each step's name to the SQL texts of its query
+        self._step_views: dict[str, str] = {}  # maps each step's name to the name of its view or query
         self.view_forms = ViewForms()
         self._app = app
         self._scalars = Scalars()
@@ -149,6 +150,7 @@ class SqlProgram:
         plan.views = self._views
         plan.unpinned_columns = self._pinned.unsaved
         plan.sql_texts = self._texts
+        plan.sql_views = self._step_views
         plan.reordered_queries = self._reordered
         plan.written_order = self._in_written_order
         plan.query_keys = dict(self._keys)
@@ -254,6 +256,7 @@ class SqlProgram:
         Later warnings are dropped, because they are usually consequences of the first.
         """
         self._texts |= dict.fromkeys(translation.step_names, translation.texts)
+        self._step_views |= dict.fromkeys(translation.step_names, translation.view)
         self._warnings += [(SqlError(*warning), UnboundedStateWarning) for warning in translation.warnings[:1]]
         self._warnings += [(SqlError(_CROSS_PRODUCT, at), UserWarning) for at in translation.cross_products[:1]]
 

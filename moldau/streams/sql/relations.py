@@ -9,13 +9,14 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from moldau.streams.dsl.stream import Stream
+from moldau.streams.dsl.time_rules import DEFAULT_GRACE
 
 
 class Changes(IntEnum):
     """What can happen to a row after it was emitted."""
 
     NONE = 0
-    # The rows are window results. Such a row changes only if its window closed too early because a partition was idle.
+    # The rows are window results. Such a row changes only if a record arrives after its window has closed.
     CORRECTIONS = 1
     UPDATES = 2
 
@@ -40,7 +41,7 @@ class Relation:
       one row, and None if rows may repeat.
     - `times` maps each event-time field to the record's timestamp minus that field, in whole milliseconds.
     - `windows` holds the fields that are bounds of the record's window.
-    - `grace` is how far the records may be out of order.
+    - `grace` is how long results wait for records that are out of order.
     - `grows` means that the number of rows has no bound. A declared table with a primary key counts as bounded.
 
     The fields in `times` and `windows` are never null. A relation with UPDATES has no such fields.
@@ -51,7 +52,7 @@ class Relation:
     key: tuple[str, ...] | None = None
     times: Mapping[str, int] = field(default_factory=dict)
     windows: Mapping[str, WindowBound] = field(default_factory=dict)
-    grace: timedelta = timedelta(0)
+    grace: timedelta = DEFAULT_GRACE
     grows: bool = True
 
     @property

@@ -13,7 +13,7 @@ _RANGES_MAX = 1000
 
 
 class ClosedWindow(NamedTuple):
-    """A window that was closed early because a source partition was idle."""
+    """A window that has a result, but is not final yet."""
 
     closed_ms: int
     revision: int
@@ -33,8 +33,7 @@ class ClosedWindows:
 
     A revisable window can still be corrected. An expired window has lost its state.
 
-    A window is identified by its start. The windows before `final_before` are final, because event time has passed them
-    in every source partition.
+    A window is identified by its start. The windows before `final_before` are final.
     """
 
     def __init__(self, group: Grouping) -> None:
@@ -43,6 +42,7 @@ class ClosedWindows:
         self.revisable: dict[int, ClosedWindow] = {}  # in order of closing
         self.expired: list[tuple[int, int]] = []  # sorted ranges [from, to) of windows whose state was dropped
         self.cursor: ClosingCursor | None = None
+        self.latest = UNKNOWN  # No later window is revisable.
         self._size = 0
 
     def restore(
@@ -64,6 +64,7 @@ class ClosedWindows:
         known = self.revisable.get(window)
         self._size += closing.size - (known.size if known else 0)
         self.revisable[window] = closing
+        self.latest = max(self.latest, window)
 
     def is_kept(self, window: int) -> bool:
         """Return whether a window's state is still needed, for results or for queries."""
@@ -86,11 +87,12 @@ class ClosedWindows:
     def expire(self, now_ms: int, closed_before: int) -> list[int]:
         """Give up correcting the oldest closed windows, and return their starts.
 
-        Windows are given up until the rest are within the limits on age (`revise_ms`) and total size (`revise_bytes`).
+        Windows are given up until the rest are within the limits on age and total size of their `Timing`.
         """
+        timing = self._group.timing
         gone = []
         for window, closing in self.revisable.items():
-            if self._size <= self._group.revise_bytes and now_ms - closing.closed_ms <= self._group.revise_ms:
+            if self._size <= timing.revise_bytes and now_ms - closing.closed_ms <= timing.closed_age_ms:
                 break
             self._size -= closing.size
             gone.append(window)

@@ -65,6 +65,7 @@ class KeyState(msgspec.Struct, Generic[S], array_like=True, gc=False):
     timers_at: int = NEVER
     wall_timers_at: int = NEVER
     expires_at: int = NEVER
+    newest: int = 0  # the highest timestamp of the key's records
 
 
 _decode_plain = msgspec.msgpack.Decoder(KeyState[Any]).decode

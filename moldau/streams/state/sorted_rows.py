@@ -57,7 +57,7 @@ class ChunkInfo(msgspec.Struct, array_like=True):
     last_time: int
     level: int = 0
     taken: int = 0
-    closed_ms: int = 0  # when `SortedRows.closed_since` first marked the chunk as closed; 0 if it is open
+    closed_ms: int = 0  # when `SortedRows.set_closed` first marked the chunk as closed; 0 if it is open
 
     @property
     def is_small(self) -> bool:
@@ -132,6 +132,7 @@ class SortedRows:
         self._cache = cache
         stored = store.range(self._infos, prefix_end(self._infos))
         self.chunks = {key_time(key[len(self._infos) :]): _decode_info(value) for key, value in stored}
+        self.open_chunks = {number: info for number, info in self.chunks.items() if not info.closed_ms}
         self._next = max(self.chunks, default=-1) + 1
         self._unwritten: dict[int, Chunk] = {}
         self._code_sets: dict[int, frozenset[int]] = {}  # the codes of the small chunks that were searched
@@ -155,7 +156,7 @@ class SortedRows:
         while small := self._small_chunks():
             self._merge(small, 0)
         for _ in range(merges):
-            if len(self.chunks) <= UNMERGED_CHUNKS or not (overlapping := self._overlapping_chunks()):
+            if len(self.open_chunks) <= UNMERGED_CHUNKS or not (overlapping := self._overlapping_chunks()):
                 break
             self._merge(overlapping, self.chunks[overlapping[0]].level + 1)
 
@@ -223,21 +224,25 @@ class SortedRows:
                 self._save(number)
         return taken
 
-    def closed_since(self, number: int, now_ms: int | None) -> int:
-        """Mark a chunk as closed, and return when it was first marked. If `now_ms` is None, mark it as open.
+    def set_closed(self, number: int, now_ms: int | None) -> None:
+        """Mark a chunk as closed since `now_ms`, unless it is closed already. If `now_ms` is None, mark it as open.
 
         A join marks a chunk as closed when it needs the rows only to correct earlier results. It keeps such a chunk for
-        a limited time.
+        a limited time. Few lookups reach a closed chunk, so it is not merged with overlapping ones.
         """
         info = self.chunks[number]
         if (now_ms is None) != (info.closed_ms == 0):
             info.closed_ms = now_ms or 0
             self._save(number)
-        return info.closed_ms
+            if info.closed_ms:
+                del self.open_chunks[number]
+            else:
+                self.open_chunks[number] = info
 
     def drop(self, number: int) -> None:
         """Delete a chunk of rows from the cache and the store."""
         del self.chunks[number]
+        self.open_chunks.pop(number, None)
         self._unwritten.pop(number, None)
         self._code_sets.pop(number, None)
         suffix = time_key(number)
@@ -314,7 +319,8 @@ class SortedRows:
             return
         times = rows.times.tolist() if is_few else [int(rows.times.min()), int(rows.times.max())]
         first_code, last_code = rows.codes.item(0), rows.codes.item(-1)
-        self.chunks[self._next] = ChunkInfo(count, size, first_code, last_code, min(times), max(times), level)
+        info = ChunkInfo(count, size, first_code, last_code, min(times), max(times), level)
+        self.chunks[self._next] = self.open_chunks[self._next] = info
         self._unwritten[self._next] = rows
         self._next += 1
 
@@ -349,7 +355,7 @@ class SortedRows:
         ignored, because merging them would not speed up lookups.
         """
         levels: dict[int, list[tuple[int, int, int]]] = {}
-        for number, info in self.chunks.items():
+        for number, info in self.open_chunks.items():
             if info.first_code < info.last_code:
                 levels.setdefault(info.level, []).append((number, info.first_code, info.last_code))
         best: list[int] = []

@@ -18,6 +18,9 @@ class TimeProgress(NamedTuple):
 
     `read_ms` is a wall-clock time. All source records that existed at that time have been processed. It is sent only
     to the steps that lead to a condition on now().
+
+    `drained` says that all records so far were sent. Rows need not wait for such a sender, but timers wait until it is
+    idle. It is set only if the program does not await quiet partitions.
     """
 
     shown: int = UNKNOWN
@@ -25,16 +28,29 @@ class TimeProgress(NamedTuple):
     idle: bool = False
     ended: bool = False
     read_ms: int = UNKNOWN
+    drained: bool = False
 
     def held_back(self, time: int) -> TimeProgress:
         """Return this progress capped at `time`, for an operator that still has rows to emit for that time."""
         return TimeProgress(min(self.shown, time), min(self.closing, time))
 
+    def silent(self) -> TimeProgress:
+        """Return this progress for a sender that has stopped reporting, and may have unread records by now."""
+        return TimeProgress(self.shown, self.closing, read_ms=self.read_ms)
 
-def combined_progress(sources: Collection[TimeProgress]) -> TimeProgress:
-    """Combine the progress of several partitions. An idle partition keeps no window open."""
+
+def combined_progress(sources: Collection[TimeProgress], *, in_step: bool = False) -> TimeProgress:
+    """Combine the progress of several partitions. An idle partition keeps no window open.
+
+    `in_step` says that the partitions get the same times from their input. One with an earlier time is then behind,
+    even if it is idle.
+    """
     active = [time.closing for time in sources if not time.idle]
-    closing = min(active) if active else max(time.closing for time in sources)
+    if in_step:
+        closing = min(time.closing for time in sources)
+    else:
+        closing = min(active) if active else max(time.closing for time in sources)
     ended = all(time.ended for time in sources)
     read_ms = min(time.read_ms for time in sources)
-    return TimeProgress(min(time.shown for time in sources), closing, not active, ended, read_ms)
+    drained = all(time.drained for time in sources)
+    return TimeProgress(min(time.shown for time in sources), closing, not active, ended, read_ms, drained)

@@ -57,7 +57,10 @@ def test_the_printed_settings_keep_every_default_that_the_set_would_change(proje
     assert {setting for _, setting in changes(capsys)} == {row.key for row in NEW_DEFAULTS}
     assert run(["defaults"]) == Exit.OK
     kept = capsys.readouterr().out.partition("to their sections:")[2]
-    assert tomllib.loads(kept)["connectors"]["lake.eu"] == {"timestamp.extractor": "Wallclock"}
+    assert tomllib.loads(kept)["connectors"]["lake.eu"] == {
+        "moldau.revisions": "ignore",
+        "timestamp.extractor": "Wallclock",
+    }
     text = PROJECT
     for heading, settings in re.findall(r"(\[.*\]\n)([^\[]*)", kept):
         text = text.replace(heading, heading + settings)
@@ -72,7 +75,7 @@ def test_features_that_the_project_does_not_use_are_left_out(project, capsys):
         '[broker]\nconfig = "server.properties"\n[sql]\ndialect = "duckdb"\n[streams.jobs]\napp = "jobs:app"\n'
         '[connect]\n[connectors.lake]\n"connector.class" = "S3Sink"\n'
     )
-    assert changes(capsys) == [("broker", "default.replication.factor")]
+    assert changes(capsys) == [("broker", "default.replication.factor"), ("connectors.lake", "moldau.revisions")]
 
 
 def test_only_a_part_with_an_older_set_of_its_own_is_listed_after_the_adoption(project, capsys):

@@ -33,8 +33,10 @@ def described(default):
     """Return a default as JSON data that depends neither on the version of Python nor on the names of modules."""
     if isinstance(default, enum.Enum):
         return default.name
-    if isinstance(default, str | int | None):
+    if isinstance(default, str | bool | None):
         return default
+    if isinstance(default, int):
+        return int(default)
     if isinstance(default, tuple | list):
         return [described(element) for element in default]
     if isinstance(default, set | frozenset):

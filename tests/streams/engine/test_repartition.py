@@ -6,6 +6,7 @@ from datetime import timedelta
 
 from moldau.streams import App, count
 from moldau.streams.aggregation.partial.internal_formats import SourceTimes
+from moldau.streams.dsl.time_rules import Timing
 from moldau.streams.dsl.topology import Grouping
 from moldau.streams.dsl.windows import tumbling
 from moldau.streams.engine.engine import StreamEngine
@@ -15,7 +16,7 @@ from moldau.streams.execution.stream_time import EngineClock
 from moldau.streams.state.size_limit import SizeLimit
 from moldau.streams.state.time_progress import TimeProgress
 
-SECONDS = Grouping(by={}, kinds={}, window=tumbling(timedelta(seconds=1)), grace_ms=500)
+SECONDS = Grouping(by={}, kinds={}, window=tumbling(timedelta(seconds=1)), timing=Timing(500))
 
 
 def test_stream_time_is_broadcast_when_it_closes_a_window() -> None:

@@ -13,4 +13,4 @@ def test_the_status_explains_a_dropped_duplicate() -> None:
 
 
 def test_the_summary_omits_the_drops_that_the_program_asked_for() -> None:
-    assert describe_drops({DUPLICATE: 3, "unmatched": 2, "late": 1}) == "1 late (its grace had passed)"
+    assert describe_drops({DUPLICATE: 3, "unmatched": 2, "late": 1}) == "1 late (it came after its result was final)"

@@ -67,6 +67,7 @@ class TableCheckpoint(msgspec.Struct):
     # for each window.
     revisable: dict[int, ClosedWindow] = {}
     cursor: ClosingCursor | None = None
+    horizon: list[int] | msgspec.UnsetType = msgspec.UNSET  # see `RevisionHorizon.stored`
 
 
 class JoinRecord(msgspec.Struct, array_like=True):
@@ -195,19 +196,22 @@ def _decode_checkpoint(value: bytes) -> TableCheckpoint:
 class SourceTimes:
     """The time progress of each source partition of a repartition topic.
 
-    Whether a source is idle is not restored, because the sources report it again.
+    Whether a source is idle is not restored, because the sources report it again. `in_step` is for `combined_progress`.
     """
 
-    __slots__ = ("_sources", "expected")
+    __slots__ = ("_heard", "_in_step", "_sources", "expected")
 
-    def __init__(self, expected: int = 0, shown: Mapping[int, int] | None = None) -> None:
+    def __init__(self, expected: int = 0, shown: Mapping[int, int] | None = None, *, in_step: bool = False) -> None:
         self.expected = expected
+        self._in_step = in_step
+        self._heard: set[int] = set()
         self._sources = {partition: TimeProgress(time, time) for partition, time in (shown or {}).items()}
 
     def take(self, value: bytes) -> None:
         """Update a source partition's progress from a record that `encode_time` wrote."""
         partition, partitions, progress = _decode_time(value)
         self._sources[partition] = progress
+        self._heard.add(partition)
         if partitions > self.expected:  # a source may not have seen added partitions yet
             self.expected = partitions
 
@@ -215,6 +219,12 @@ class SourceTimes:
         """Update the progress of some source partitions. `partitions` is the number of all source partitions."""
         self.expected = max(self.expected, partitions)
         self._sources.update(sources)
+        self._heard.update(sources)
+
+    def await_silent(self) -> None:
+        """Stop treating those sources as idle that have not reported since the last call."""
+        self._sources |= {at: time.silent() for at, time in self._sources.items() if at not in self._heard}
+        self._heard.clear()
 
     def equals(self, other: SourceTimes) -> bool:
         return self.expected == other.expected and self._sources == other._sources
@@ -223,7 +233,7 @@ class SourceTimes:
         """Return the combined progress of all source partitions. It is unknown until each has reported."""
         if not self.expected or len(self._sources) < self.expected:
             return TimeProgress()
-        return combined_progress(self._sources.values())
+        return combined_progress(self._sources.values(), in_step=self._in_step)
 
     def shown(self) -> dict[int, int]:
         return {partition: progress.shown for partition, progress in self._sources.items()}
@@ -279,8 +289,9 @@ class RepartitionFormat:
 
 
 def encode_time(partition: int, partitions: int, progress: TimeProgress) -> bytes:
-    """Encode a source partition's progress. `ended` is never passed on, and an unknown `read_ms` is left out."""
-    fields = progress[:3] if progress.read_ms == UNKNOWN else progress._replace(ended=False)
+    """Encode a source partition's progress. `ended` is never passed on, and unused later fields are left out."""
+    size = 6 if progress.drained else 3 if progress.read_ms == UNKNOWN else 5
+    fields = progress._replace(ended=False)[:size]
     return _encode((_TIME, partition, partitions, *fields))
 
 

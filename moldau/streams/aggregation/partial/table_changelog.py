@@ -24,6 +24,7 @@ from moldau.streams.errors import StateMismatch
 from moldau.streams.execution.changelog_writer import ChangelogWriter
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.closed_windows import ClosedWindow, ClosedWindows
+from moldau.streams.state.revision_horizon import RevisionHorizon
 
 
 class TableChangelog:
@@ -69,25 +70,41 @@ class TableChangelog:
         key, value = closing_record(window, closing)
         self._write([key], [value], None)
 
-    def checkpoint(self, times: SourceTimes, closings: ClosedWindows) -> TableCheckpoint:
+    def checkpoint(
+        self, times: SourceTimes, closings: ClosedWindows, horizon: RevisionHorizon | None
+    ) -> TableCheckpoint:
         """Return an aggregation's event-time progress and closed windows, to be saved in its changelog."""
         windows = closings.final_before, closings.expired
+        stored = msgspec.UNSET if horizon is None else horizon.stored
         return TableCheckpoint(
-            times.expected, times.shown(), *windows, self._grouping, self._inputs, cursor=closings.cursor
+            times.expected,
+            times.shown(),
+            *windows,
+            self._grouping,
+            self._inputs,
+            cursor=closings.cursor,
+            horizon=stored,
         )
 
     def save_checkpoint(
-        self, times: SourceTimes, closings: ClosedWindows, *, has_time: bool, has_reports: bool
+        self,
+        times: SourceTimes,
+        closings: ClosedWindows,
+        horizon: RevisionHorizon | None,
+        *,
+        has_time: bool,
+        has_reports: bool,
     ) -> None:
         """Write the table's checkpoint to the changelog if it has changed. Write nothing before the first input.
 
         `has_reports` says whether `times` may have changed since the last call.
         """
-        status = self._has_shape, has_time, closings.final_before, closings.cursor, *closings.expired
+        held = horizon and horizon.stored
+        status = self._has_shape, has_time, held, closings.final_before, closings.cursor, *closings.expired
         if status == self._last_status and not has_reports:
             return
         self._last_status = status
-        checkpoint = msgspec.msgpack.encode(self.checkpoint(times, closings))
+        checkpoint = msgspec.msgpack.encode(self.checkpoint(times, closings, horizon))
         if checkpoint != self._last_checkpoint and (self._has_shape or times.expected or has_time):
             self._last_checkpoint = checkpoint
             self._write([TIMES_KEY], [checkpoint], None)

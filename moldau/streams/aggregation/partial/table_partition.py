@@ -31,6 +31,7 @@ from moldau.streams.execution.error_handling import ErrorPolicy
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.closed_windows import ClosedWindows
 from moldau.streams.state.memory_budget import MemoryBudget
+from moldau.streams.state.revision_horizon import RevisionHorizon
 from moldau.streams.state.row_tuples import Row
 from moldau.streams.state.snapshot_file import PendingSnapshot
 from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
@@ -61,6 +62,7 @@ class TablePartition:
         # results were already emitted.
         self.least_closing = UNKNOWN
         self.owns_total = False  # whether this partition holds the single row of a `group_all`
+        self.horizon: RevisionHorizon | None = None  # that of the table's stage, which this partition stores
         self.times = SourceTimes()  # Tracks the time of each source partition, if the input is repartitioned.
         self.has_reports = False  # whether `times` has changed since the last commit; the caller sets it
         self._clock = policy.clock
@@ -93,14 +95,17 @@ class TablePartition:
         """Whether the partition receives no records. Queries do not wait for an idle partition."""
         return self.progress.idle and self.progress.closing == UNKNOWN
 
-    def restore(self, log: Changelog, time: int) -> None:
+    def restore(self, log: Changelog, time: int, *, in_step: bool = False) -> None:
         """Restore the state from the changelog. Raise StateMismatch if it does not fit the program.
 
-        `time` is the stream time of the source. It is used only if the input is not repartitioned.
+        `time` is the stream time of the source. It is used only if the input is not repartitioned. `in_step` is for
+        `SourceTimes`.
         """
         stored = self._log.restore(log, self.state)
         group = self.aggregator.what.group
-        self.times = SourceTimes(stored.expected, stored.shown)
+        self.times = SourceTimes(stored.expected, stored.shown, in_step=in_step)
+        if self.horizon is not None:
+            self.horizon.restore(stored.horizon or ())
         if group.window is None:
             return
         if (final_before := stored.final_before) is None:  # An older checkpoint lacks this field, so derive it.
@@ -113,7 +118,7 @@ class TablePartition:
 
     def snapshot(self) -> PendingSnapshot:
         """Return a snapshot of the state as of the last commit."""
-        checkpoint = self._log.checkpoint(self.times, self._closings)
+        checkpoint = self._log.checkpoint(self.times, self._closings, self.horizon)
         checkpoint.revisable = self._closings.revisable
         times = msgspec.msgpack.encode(checkpoint)
         return PendingSnapshot(self.offset, self.aggregator.columns_shape, times, *self.state.contents())
@@ -154,8 +159,10 @@ class TablePartition:
             self.progress = self._windows.rules.input_time(progress, now_ms, has_records=has_records)
             results = self._windows.commit(added, self.progress, now_ms)
             progress = TimeProgress(*results[:4], UNKNOWN if self.has_backlog else progress.read_ms)
-        has_time = self.progress.shown != UNKNOWN
-        self._log.save_checkpoint(self.times, self._closings, has_time=has_time, has_reports=self.has_reports)
+        has_time = self.progress.shown != UNKNOWN or bool(self.horizon and self.horizon.stored)
+        self._log.save_checkpoint(
+            self.times, self._closings, self.horizon, has_time=has_time, has_reports=self.has_reports
+        )
         self._has_merged = self.has_reports = False
         self._output = progress
         return progress

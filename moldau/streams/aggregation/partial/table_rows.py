@@ -19,20 +19,24 @@ from moldau.streams.aggregation.partial.partial_aggregates import (
     PARTITION,
     RECORDS,
     UPDATED,
+    WINDOW,
     Aggregator,
     ignore_failure,
 )
+from moldau.streams.aggregation.partial.window_assignment import pane_start
 from moldau.streams.columnar.batch import CHANGE, ChangeKind
 from moldau.streams.columnar.frames import constant_column, select_columns
 from moldau.streams.columnar.serde import key_of
 from moldau.streams.dsl.topology import WINDOW_START
 from moldau.streams.dsl.values.field_types import WIDE_INTEGER_HINT
+from moldau.streams.dsl.windows import FixedWindow
 from moldau.streams.execution.error_handling import (
     EXPIRED,
     RECORD_ERRORS,
     ErrorPolicy,
     OriginalRecord,
     reported_row,
+    reported_rows,
 )
 
 ResultWriter = Callable[[pl.DataFrame, bytes | None], None]  # takes results and their packed headers
@@ -76,11 +80,14 @@ class TableRows:
     def drop_expired(self, parts: pl.DataFrame) -> int:
         """Count the input records of these partial aggregates as dropped, and return their number."""
         records = int(parts[RECORDS].sum())
-        last = parts.row(-1, named=True)
-        self._policy.dropped[EXPIRED] += records
-        if last[OFFSET] is not None and last[OFFSET] >= 0:  # The older format has no offset.
-            self._policy.remember(EXPIRED, (self._policy.source.topic, last[PARTITION], last[OFFSET]))
+        rows = reported_rows(parts if self._policy.late_topic else parts.tail(1))
+        letters = [_part_record(self.aggregator, self._policy, row) for row in rows]
+        known = [each if (each.offset or 0) >= 0 else each._replace(offset=None) for each in letters]
+        self._policy.drop_missed(self.aggregator.what.name, EXPIRED, records, known)
         return records
+
+    def shorten(self, time: int) -> None:
+        self._policy.shorten(self.aggregator.what.name, time)
 
     def combined(self, rows: pl.DataFrame, combine: Callable[[pl.DataFrame], pl.DataFrame]) -> pl.DataFrame:
         """Return `combine(rows)`, which merges the partial aggregates of each window.
@@ -128,15 +135,23 @@ class TableRows:
 
 def fail_part(aggregator: Aggregator, policy: ErrorPolicy, part: dict[str, Any], error: Exception) -> None:
     """Report a failed partial aggregate to the error policy, and count all its records as dropped."""
+    record = _part_record(aggregator, policy, part)
+    if part[RECORDS] > 1:
+        place = f"in the aggregate of {part[RECORDS]} records of key {record.key!r}, starting at this offset"
+        error.args = (f"{error} ({place})",)
+    policy.fail(record, error, part[RECORDS])
+
+
+def _part_record(aggregator: Aggregator, policy: ErrorPolicy, part: dict[str, Any]) -> OriginalRecord:
+    """Convert a partial aggregate to a record, with the position of the first record in it."""
     hidden = [UPDATED, *aggregator.remainders]
     values = {column.name: part[column.name] for column in aggregator.parts if column.name not in hidden}
     first = next(iter(values.values()))
     value = first if aggregator.what.reduces and isinstance(first, bytes) else msgspec.json.encode(values)
     key = key_of([part[name] for name in aggregator.group])
-    if part[RECORDS] > 1:
-        error.args = (f"{error} (in the aggregate of {part[RECORDS]} records of key {key!r}, starting at this offset)",)
-    record = OriginalRecord(policy.source.topic, part[PARTITION], part[OFFSET], key, value, None)
-    policy.fail(record, error, part[RECORDS])
+    window = aggregator.what.group.window
+    time = pane_start(window, part[WINDOW]) if isinstance(window, FixedWindow) and not window.by_clock else None
+    return OriginalRecord(policy.source.topic, part[PARTITION], part[OFFSET], key, value, time)
 
 
 def marked(results: pl.DataFrame, kind: ChangeKind) -> pl.DataFrame:

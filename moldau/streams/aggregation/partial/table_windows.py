@@ -70,7 +70,7 @@ class TableWindows:
             return True
         if group.early_ms and now_ms // group.early_ms != self._committed_ms // group.early_ms:
             return True
-        return bool(revisable) and now_ms - next(iter(revisable.values())).closed_ms > group.revise_ms
+        return bool(revisable) and now_ms - next(iter(revisable.values())).closed_ms > group.timing.closed_age_ms
 
     def only_merges(self, pane: int, closing: int) -> bool:
         """Return whether all windows of a pane are open, in a commit that advances the time to `closing`.
@@ -81,7 +81,7 @@ class TableWindows:
         first = pane_start(self._group.fixed_window, pane)
         if closings.cursor is not None or first < closings.final_before:
             return False
-        if first <= max(closings.revisable, default=UNKNOWN) or (closings.expired and first < closings.expired[-1][1]):
+        if (closings.revisable and first <= closings.latest) or (closings.expired and first < closings.expired[-1][1]):
             return False
         return pane in self._store or closing == UNKNOWN or first >= self._group.closed_before(closing)
 
@@ -218,6 +218,9 @@ class TableWindows:
 
     def save_closing(self, window: int, closing: ClosedWindow | None) -> None:
         self._log.save_closing(window, closing)
+
+    def shorten(self, time: int) -> None:
+        self._rows.shorten(time)
 
     def retire(self, since: int, before: int) -> None:
         """Schedule the deletion of the panes (time slices) that no window needs any more.

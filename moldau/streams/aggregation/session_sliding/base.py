@@ -221,10 +221,12 @@ class DynamicWindows(Operator[State]):
                 time = time.held_back(FUTURE)
         self._emit_due(state, now_ms)
         steps = len(retention.revisable)
-        retention.advance(passed - max(delay_ms, group.keep_ms), now_ms, group.revise_ms, group.revise_bytes)
+        if retention.advance(passed - max(delay_ms, group.keep_ms), now_ms, group.timing):
+            state.context.shorten(retention.horizon)
         self._delete_due(state)
         state.has_changed |= steps != len(retention.revisable)
-        state.is_settled = retention.horizon <= until and not self._window.by_clock
+        ages = bool(retention.revisable) and not group.timing.rules.revises
+        state.is_settled = retention.horizon <= until and not (self._window.by_clock or ages)
         state.save()
         shown = UNKNOWN if time.shown == UNKNOWN else passed - delay_ms - self._backdated_ms
         if self._window.by_clock and shown != UNKNOWN and self._context.clock.follows is ClockMode.NONE:
@@ -250,9 +252,8 @@ class DynamicWindows(Operator[State]):
 
         A window is due if it ends at or before the time `until`. `most` is the approximate batch size.
 
-        Windows that end at or before `passed` close because event time has advanced. Windows that end between `passed`
-        and `until` close only because the input is idle. Their state is kept, so that further records can still correct
-        the results.
+        Windows that end at or before `passed` are final. The state of later ones is kept, so that further records can
+        still correct their results.
         """
         if not (keys := state.close_timers.take(until, most)):
             return 0
@@ -262,7 +263,7 @@ class DynamicWindows(Operator[State]):
             state.retention.closed = max(state.retention.closed, latest)
             if latest > passed:
                 size = sum(size for end, size in closed if end > passed)
-                state.retention.add(now_ms, latest, size, self._group.revise_ms, self._group.revise_bytes)
+                state.retention.add(now_ms, latest, size, self._group.timing)
         self._flush_if_large(state)
         return len(keys)
 
@@ -409,7 +410,7 @@ class DynamicWindows(Operator[State]):
         self._context.drop(EXPIRED, frame)
         self._warnings.warn(
             "table %s: %d records expired: windows that end at or before %d can no longer be corrected. To correct "
-            "windows that closed while the input was idle, increase revise_for or revise_bytes in window()",
+            "them for longer, increase revise_for or revise_bytes in window()",
             self._what.name,
             frame.height,
             self._states[frame[TASK][0]].retention.horizon,

@@ -17,6 +17,7 @@ from moldau.streams.columnar.batch import ColumnBatch
 from moldau.streams.columnar.grouping import Groups, sorted_by
 from moldau.streams.columnar.serde import Broken, stored_row
 from moldau.streams.dsl.column_layout import UNEDITED, CellOrder, ColumnLayout
+from moldau.streams.dsl.time_rules import Timing
 from moldau.streams.dsl.topology import AggregationNode, Grouping
 from moldau.streams.dsl.values.expressions import FieldExpr
 from moldau.streams.dsl.values.schema import FieldType
@@ -64,7 +65,7 @@ class NumberedParts:
     """
 
     def __init__(self, what: AggregationNode, layout: ColumnLayout) -> None:
-        group = Grouping({ID: FieldExpr(ID)}, {ID: FieldType.INT}, window=None, grace_ms=0)
+        group = Grouping({ID: FieldExpr(ID)}, {ID: FieldType.INT}, window=None, timing=Timing())
         self._aggregator = aggregator = Aggregator(replace(what, group=group), layout, exact_sums=False)
         schema = {part.name: aggregator.schema[part.name] for part in aggregator.parts}
         self.names = list(schema)

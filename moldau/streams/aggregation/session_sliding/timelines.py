@@ -24,6 +24,7 @@ from typing import Any
 import msgspec
 
 from moldau.core.base.decoding import prepared
+from moldau.streams.dsl.time_rules import Timing
 from moldau.streams.state.keyed_store import KeyedStore, key_prefix, key_time, time_key
 from moldau.streams.state.time_progress import FUTURE, UNKNOWN
 
@@ -258,8 +259,8 @@ class Retention(msgspec.Struct, array_like=True):
 
     The state of windows that end by `horizon` is deleted. `closed` is the latest window end that has a result.
 
-    Windows that closed only because the input was idle may still need corrections. `revisable` is a bounded list with
-    one item for each group of such windows: (wall-clock time of closing, latest window end, size in bytes).
+    Closed windows that are not final may still need corrections. `revisable` is a bounded list with one item for each
+    group of such windows: (wall-clock time of closing, latest window end, size in bytes).
     """
 
     horizon: int = UNKNOWN
@@ -274,30 +275,34 @@ class Retention(msgspec.Struct, array_like=True):
     def save(self, store: KeyedStore) -> None:
         store.put(_RETENTION, _encode(self))
 
-    def add(self, now_ms: int, end: int, size: int, limit_ms: int, limit_bytes: int) -> None:
-        """Record windows that closed because the input was idle.
+    def add(self, now_ms: int, end: int, size: int, timing: Timing) -> None:
+        """Record windows that have closed, but are not final.
 
         They are added to the last item of `revisable` if that item is recent and small.
         """
         if self.revisable:
             closed_ms, known_end, known_size = self.revisable[-1]
-            if now_ms - closed_ms < limit_ms // _RETENTION_STEPS and known_size < limit_bytes // _RETENTION_STEPS:
+            is_recent = now_ms - closed_ms < timing.revise_ms // _RETENTION_STEPS
+            if is_recent and known_size < timing.revise_bytes // _RETENTION_STEPS:
                 self.revisable[-1] = closed_ms, max(end, known_end), size + known_size
                 return
         self.revisable.append((now_ms, end, size))
 
-    def advance(self, final: int, now_ms: int, limit_ms: int, limit_bytes: int) -> None:
+    def advance(self, final: int, now_ms: int, timing: Timing) -> bool:
         """Expire the windows that end at or before the time `final`.
 
-        Later windows may be kept for corrections. The oldest of them expire too, until the rest are within the age
-        limit `limit_ms` and the size limit `limit_bytes`.
+        Later windows may be kept for corrections. The oldest of them expire too, until the rest are within the
+        limits of `timing`. Return whether any did.
         """
-        self.horizon = max(self.horizon, final)
+        final = self.horizon = max(self.horizon, final)
         if not self.revisable:
-            return
+            return False
+        self.revisable = [step for step in self.revisable if step[1] > final]
+        limit_ms, limit_bytes = timing.closed_age_ms, timing.revise_bytes
         size = sum(step[2] for step in self.revisable)
         while self.revisable and (size > limit_bytes or now_ms - self.revisable[0][0] > limit_ms):
             _, end, freed = self.revisable.pop(0)
             self.horizon = max(self.horizon, end)
             size = size - freed
         self.revisable = [step for step in self.revisable if step[1] > self.horizon]
+        return self.horizon > final

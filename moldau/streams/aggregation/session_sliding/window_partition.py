@@ -35,10 +35,10 @@ class WindowPartition(PartitionState, QueryableWindows):
         self.has_changed = False  # whether windows were closed or deleted since `retention` was saved
         self.waiting = RowQueue(store, b"")
         self.added_ms = UNKNOWN  # the processing time of the last record
-        self.is_settled = False  # whether only input, a timer or the end of revisions can change the output
+        self.is_settled = False  # whether only input or a timer can change the output
 
     def is_due(self, now_ms: int) -> bool:
-        return not self.is_settled or bool(self.retention.revisable) or self.early_timers.first() <= now_ms
+        return not self.is_settled or self.early_timers.first() <= now_ms
 
     def reader(self) -> KeyWindows:
         return self.new_reader()

@@ -62,6 +62,7 @@ class StoredWindows:
         failed: OnFailure,
     ) -> None:
         self._group = what.group
+        self._context = context
         self._store = context.store
         self._committed = context.store.view
         self._groups = groups
@@ -154,6 +155,9 @@ class StoredWindows:
 
     def save_closing(self, window: int, closing: ClosedWindow | None) -> None:
         self._store.put_or_delete(_CLOSED + time_key(window), None if closing is None else _encode(closing))
+
+    def shorten(self, time: int) -> None:
+        self._context.shorten(time)
 
     def retire(self, since: int, before: int) -> None:
         """Hide the windows that start in `[since, before)`, and mark them for deletion."""

@@ -23,6 +23,7 @@ from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.operator_traits import TimeWait, Writes
 from moldau.streams.dsl.over.frames import UNBOUNDED, Bounds, Offset, Reach
 from moldau.streams.dsl.over.functions import RANKS, SortKey, WindowFunction, ascending
+from moldau.streams.dsl.time_rules import Revisions, Timing
 from moldau.streams.dsl.topology import TIMELESS, OperatorInput, OperatorNode, Step, add_table, checked_name, is_awaited
 from moldau.streams.dsl.values.expression_types import inferred
 from moldau.streams.dsl.values.expressions import Expr, FieldExpr, as_expr, fields_of, lit, record_timestamp
@@ -30,7 +31,7 @@ from moldau.streams.dsl.values.field_annotations import has_plain_fields
 from moldau.streams.dsl.values.field_types import RECORD_MARK
 from moldau.streams.dsl.values.schema import CombinedType, FieldType, ValueType, combined_type, struct_type, type_of
 from moldau.streams.dsl.values.value_classes import ValueField
-from moldau.streams.dsl.windows import Tumbling, milliseconds
+from moldau.streams.dsl.windows import Tumbling
 
 GroupBy = str | Expr | Sequence[str | Expr]
 OrderBy = str | Expr | SortKey | Sequence[str | Expr | SortKey]
@@ -45,6 +46,7 @@ class OverOptions(NamedTuple):
     window: Tumbling | None
     grace: timedelta
     revise_for: timedelta
+    revise_bytes: int
 
 
 @dataclass(frozen=True, eq=False)
@@ -62,8 +64,7 @@ class OverNode(OperatorNode):
     limit: tuple[str, int] | None
     window: Tumbling | None
     takes_retractions: bool
-    grace_ms: int
-    revise_ms: int
+    timing: Timing
 
     writes = Writes.REPEATED
 
@@ -75,6 +76,14 @@ class OverNode(OperatorNode):
     def is_timed(self) -> bool:
         """Whether rows wait for the watermark."""
         return self.window is not None or self.is_ordered_by_time
+
+    @property
+    def grace_ms(self) -> int:
+        return self.timing.grace_ms
+
+    @property
+    def revisions(self) -> Revisions | None:
+        return Revisions(self.timing, self.window) if self.is_timed else None
 
     @property
     def ranks_changing_rows(self) -> bool:
@@ -239,8 +248,7 @@ def add_over(
         _checked_limit(options.limit, columns),
         options.window,
         source.is_updating,
-        milliseconds(options.grace, "grace"),
-        milliseconds(options.revise_for, "revise_for"),
+        Timing.of(options.grace, options.revise_for, options.revise_bytes, waits=not source.is_updating),
     )
     for expr in node.by:
         type_of(expr, value.schema)

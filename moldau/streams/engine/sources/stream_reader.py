@@ -70,6 +70,7 @@ class StreamReader:
     def __init__(self, flow: Subtopology, warnings: LogLimiter) -> None:
         self.flow = flow
         self.times: dict[int, StreamTime] = {}  # by partition
+        self.horizon = flow.policy.horizon
         self._topic = flow.policy.source.topic
         self._field = flow.policy.source.timestamp
         self._computed = self._field if isinstance(self._field, ComputedField) else None
@@ -281,6 +282,8 @@ class StreamReader:
         numbers = row_numbers(ROW, len(keys))
         times = pl.Series(TIME, timestamps)
         observed = self._observe(owners, timestamps)
+        if self.horizon is not None:
+            self.horizon.hold_earliest(timestamps, self.flow.policy.clock.now_ms)
         is_ordered = len(observed) < QUERY_ROWS and observed.tobytes() == timestamps.tobytes()
         stream_times = times.alias(STREAM_TIME) if is_ordered else pl.Series(STREAM_TIME, observed)
         return frame_of([keys.alias(KEY), times, stream_times, numbers, numbers.alias(ORIGIN)])

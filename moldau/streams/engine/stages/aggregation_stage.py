@@ -21,13 +21,14 @@ from moldau.streams.dsl.plan import TablePlan
 from moldau.streams.engine.handover import Handover
 from moldau.streams.engine.stages.stage import Logs, Stage
 from moldau.streams.engine.stages.time_records import progress_by_partition, without_time_records
+from moldau.streams.engine.step_horizons import StepHorizon, step_horizon
 from moldau.streams.engine.step_runner import result_batch
 from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.errors import StateMismatch
 from moldau.streams.execution.changelog_writer import ChangelogWriter
 from moldau.streams.execution.error_handling import DroppedRecords, OriginalRecord
 from moldau.streams.state.memory_budget import MemoryBudget
-from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
+from moldau.streams.state.time_progress import UNKNOWN, TimeProgress, combined_progress
 
 
 class AggregationStage:
@@ -50,6 +51,8 @@ class AggregationStage:
         self.flow = flow
         self.aggregator = Aggregator(plan.what, plan.layout)
         self.partitions: dict[int, TablePartition] = {}
+        self.in_step = False  # see `combined_progress`
+        self._horizon = step_horizon(plan.step)
         self._changelog = changelog
         self._inputs = inputs
         self._total_partition = total_partition
@@ -82,7 +85,8 @@ class AggregationStage:
         )
         table.owns_total = partition == self._total_partition
         self.partitions[partition] = table
-        table.restore(logs[self.plan.changelog], time)
+        table.horizon = self._horizon
+        table.restore(logs[self.plan.changelog], time, in_step=self.in_step)
         return table
 
     def close(self, partition: int) -> None:
@@ -100,6 +104,8 @@ class AggregationStage:
         """Merge the pending partial aggregates, close the windows that have ended, and pass the progress on."""
         self._now_ms = now_ms
         tables = self.partitions
+        if self._horizon is not None and progress:
+            progress = self._with_horizon(self._horizon, progress)
         added = self._merge_together(progress, now_ms)
         results = {at: tables[at].commit(added.pop(at, None), time, now_ms) for at, time in progress.items()}
         assert not added
@@ -107,6 +113,17 @@ class AggregationStage:
             self._combined.emit_early()
             self._backlogged = {partition for partition in progress if tables[partition].has_backlog}
         self.flow.commit(results, now_ms)
+
+    def _with_horizon(self, horizon: StepHorizon, progress: Mapping[int, TimeProgress]) -> dict[int, TimeProgress]:
+        """Show the horizon this commit's input, and return the progress with the horizon as its watermark."""
+        for parts, _ in self._new:
+            horizon.note_parts(parts, self._now_ms)
+        distinct = set(progress.values())
+        senders = self.partitions[next(iter(progress))].times.shown()
+        newest = max([*senders.values(), *(time.shown for time in distinct)])
+        horizon.note_times(combined_progress(distinct).closing, newest, self._now_ms)
+        applied = {time: horizon.applied(time) for time in distinct}
+        return {partition: applied[time] for partition, time in progress.items()}
 
     def _merge_together(self, progress: Mapping[int, TimeProgress], now_ms: int) -> dict[int, pl.DataFrame]:
         """Merge the pending partial aggregates in one run if they are few. Return the unmerged ones by partition."""
@@ -198,6 +215,11 @@ class MergeStage(Stage):
         for partition in partitions:
             self._times[partition].update(senders, sender_count)
             self._reported(partition)
+
+    def await_silent_senders(self) -> None:
+        self._progress = None
+        for times in self._times.values():
+            times.await_silent()
 
     def _reported(self, partition: int) -> None:
         """Note that the times of a partition's senders may have changed."""

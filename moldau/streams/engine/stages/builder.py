@@ -12,6 +12,7 @@ from moldau.streams.aggregation.partial.result_headers import early_writer
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.materialized import RecentResultsNode
 from moldau.streams.dsl.plan import JoinPlan, OperatorPlan, TablePlan, task_topic
+from moldau.streams.dsl.timed_steps import longest_revise_ms, time_source
 from moldau.streams.dsl.topology import TOTAL, Step
 from moldau.streams.dsl.windowing import early_interval_of
 from moldau.streams.engine.context import EngineContext
@@ -33,6 +34,7 @@ from moldau.streams.engine.stages.stage import Stage
 from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.execution.changelog_writer import ChangelogWriter
 from moldau.streams.execution.error_handling import ErrorPolicy
+from moldau.streams.state.revision_horizon import RevisionHorizon
 
 _SHUFFLE_WRITERS: dict[type, type[ShuffleWriter]] = {
     CapturedRowsNode: ChangeShuffleWriter,
@@ -48,6 +50,7 @@ class StageBuilder:
         self.tables: dict[str, AggregationStage] = {}  # by name
         self.sent: dict[str, SentResults] = {}  # by changelog
         self._engine = engine
+        self._horizons: dict[Step, RevisionHorizon] = {}  # by source
         self._plan = engine.plan
         self._repartitioned = {stage.repartition: stage for stage in engine.plan.stages if stage.repartition}
         self._warnings = LogLimiter(logging.getLogger("moldau.streams"))
@@ -57,7 +60,8 @@ class StageBuilder:
         engine = self._engine
         plan = self._repartitioned.get(topic)
         if isinstance(plan, JoinPlan):
-            return JoinStage(plan, self._joining(plan), self.flow(plan.step, topic))
+            in_step = self._plan.runs_in_step(plan.source)
+            return JoinStage(plan, self._joining(plan), self.flow(plan.step, topic), in_step=in_step)
         if plan is None:
             return JoinTableStage(topic, engine.join_tables) if engine.is_replayed(topic) else self._source(topic)
         stage = MergeStage(self.table(plan), engine.handover) if isinstance(plan, TablePlan) else self.operator(plan)
@@ -146,6 +150,7 @@ class StageBuilder:
             memory=engine.memory,
         )
         stage.total_partition = self._total_partition(plan)
+        stage.in_step = frozenset(at for at, port in plan.inputs.items() if self._plan.runs_in_step(port.source))
         stage.combines_null_keys = not self._plan.sent
         return stage
 
@@ -156,6 +161,7 @@ class StageBuilder:
         inputs = {topic: engine.topic_ids[topic] for topic in topics if topic in engine.topic_ids}
         changelog = partial(self.changelog, plan.changelog)
         table = AggregationStage(plan, flow, changelog, inputs, self._total_partition(plan), engine.memory)
+        table.in_step = self._plan.runs_in_step(plan.source)
         self.tables[plan.what.name] = table
         return table
 
@@ -180,4 +186,12 @@ class StageBuilder:
             engine.origins,
             has_intermediate_rows=updates,
             keeps_timestamps=engine.dead_letter_time == "record",
+            late_topic=source.late_records or self._plan.own_late_topic,
+            horizon=self._horizon(time_source(root)),
         )
+
+    def _horizon(self, source: Step | None) -> RevisionHorizon | None:
+        """Return the horizon of a source's records, or None if no step revises its results for them."""
+        if source is not None and source not in self._horizons and (period_ms := longest_revise_ms(source)) is not None:
+            self._horizons[source] = RevisionHorizon(period_ms)
+        return None if source is None else self._horizons.get(source)

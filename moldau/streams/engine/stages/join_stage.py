@@ -40,8 +40,9 @@ from moldau.streams.state.time_progress import UNKNOWN
 class JoinStage(Stage):
     """Joins the repartitioned records of a stream with a table, and runs the steps after the join."""
 
-    def __init__(self, plan: JoinPlan, joining: StreamTableJoin, flow: Subtopology) -> None:
+    def __init__(self, plan: JoinPlan, joining: StreamTableJoin, flow: Subtopology, *, in_step: bool) -> None:
         super().__init__([flow])
+        self._in_step = in_step
         left = next(step for _, step in steps([plan.root]) if plan.step in step.next)
         self._name = plan.what.name
         self._joining = joining
@@ -56,10 +57,14 @@ class JoinStage(Stage):
         self._shown[partition] = int(times) if times else UNKNOWN
         for table in self._flow.tables:
             table.restore(partition, self._shown[partition], logs)
-        self._times[partition] = SourceTimes()
+        self._times[partition] = SourceTimes(in_step=self._in_step)
 
     def close(self, partition: int) -> None:
         self._times.pop(partition, None)
+
+    def await_silent_senders(self) -> None:
+        for times in self._times.values():
+            times.await_silent()
 
     @property
     def needs_every_commit(self) -> bool:

@@ -30,6 +30,7 @@ from moldau.streams.engine.operator_services import OperatorServices
 from moldau.streams.engine.operator_task import OperatorTask
 from moldau.streams.engine.operator_traces import note_input
 from moldau.streams.engine.stages.stage import Logs, Stage
+from moldau.streams.engine.step_horizons import step_horizon
 from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.errors import StateMismatch
 from moldau.streams.execution.changelog_writer import ChangelogWriter
@@ -58,7 +59,7 @@ def _unreported(policy: ErrorPolicy) -> ErrorPolicy:
     It is used for a step that the planner has duplicated, because the original step already reports the same records.
     """
     source = replace(policy.source, errors="skip", dead_letters=None) if policy.source.tolerant else policy.source
-    return replace(policy, source=source, dropped=Counter(), recent=RecentDrops())
+    return replace(policy, source=source, dropped=Counter(), recent=RecentDrops(), late_topic=None)
 
 
 class OperatorStage(Stage):
@@ -84,6 +85,8 @@ class OperatorStage(Stage):
         self.total_partition = 0  # the partition that holds the single row of a `group_all`
         # Rows without a key cannot be traced to their partitions. That matters only for stored results of functions.
         self.combines_null_keys = False
+        self.in_step: frozenset[int] = frozenset()  # see `InputTimes.in_step`
+        self._horizon = step_horizon(plan.step)
         if computes_versions(plan.step):
             flow.policy = _unreported(flow.policy)
             policies = list(map(_unreported, policies))
@@ -115,6 +118,8 @@ class OperatorStage(Stage):
         changelog = self._changelog(partition)
         task = OperatorTask(self.operator, self.plan, self._flow, self._policies, changelog, log, self._memory)
         task.owns_total = partition == self.total_partition
+        task.times.in_step = self.in_step
+        task.share_horizon(self._horizon)
         self.tasks[partition] = task
         self._combined = None
         self.wake(partition)
@@ -189,6 +194,10 @@ class OperatorStage(Stage):
         for times in self._times_of(partitions):
             times.update(report)
 
+    def await_silent_senders(self) -> None:
+        for times in self._times_of(self.tasks):
+            times.await_silent()
+
     def _times_of(self, partitions: Collection[int]) -> Iterable[InputTimes]:
         """Return the reports of these partitions for an update. No other partition shares the returned objects."""
         self.is_due = True
@@ -220,6 +229,8 @@ class OperatorStage(Stage):
 
     def commit(self, now_ms: int) -> None:
         reported = self._take_reports()
+        if self._horizon is not None and self.tasks:
+            self._horizon.note_rows(self._new, [self._inputs[partition] for partition in self.tasks], now_ms)
         written: set[int] = set()
         new: Sequence[InputRows] = self._new
         if (combined := self._combined_tasks()) is not None:
@@ -342,7 +353,9 @@ class OperatorStage(Stage):
             (task,) = tasks
             task.relay.advance(frame for rows in inputs for _, _, frame in rows.frames())
         progress = self._inputs[services.partition]
-        results = self.operator.advance({task.partition: task.state for task in tasks}, inputs, progress, now_ms)
+        states = {task.partition: task.state for task in tasks}
+        own = progress if self._horizon is None else self._horizon.for_operator(progress)
+        results = self.operator.advance(states, inputs, own, now_ms)
         for task, result in zip(tasks, results, strict=True):
             task.has_backlog |= services.has_backlog
             self._results[task.partition] = task.finish(result, progress)
@@ -372,7 +385,7 @@ def _message(data: bytes) -> ShuffleChunk | ProgressReport:
     message: ShuffleChunk | ShuffleProgress = shuffle_format.decode_message(data)
     if not isinstance(message, ShuffleProgress):
         return message
-    time = TimeProgress(*message.progress, UNKNOWN if message.read_ms is None else message.read_ms)
+    time = TimeProgress(*message.progress, UNKNOWN if message.read_ms is None else message.read_ms, message.drained)
     offsets = {(topic, at): offset for topic, at, offset in message.offsets}
     return ProgressReport.of(message.input, message.partitions, {message.partition: time}, {message.partition: offsets})
 

@@ -15,7 +15,10 @@ from moldau.streams.engine.repeated_rows import without
 from moldau.streams.engine.sources.stream_reader import StreamReader
 from moldau.streams.engine.stages.stage import Logs, Stage
 from moldau.streams.execution.stream_time import StreamTime
-from moldau.streams.state.time_progress import TimeProgress
+from moldau.streams.state.revision_horizon import RevisionHorizon
+from moldau.streams.state.time_progress import TimeProgress, combined_progress
+
+HORIZON_END = "/"
 
 
 class SourceStage(Stage):
@@ -48,7 +51,10 @@ class SourceStage(Stage):
     def open(self, partition: int, times: str, logs: Logs) -> None:
         known = dict(enumerate(times.split(",")))
         for index, reader in enumerate(self.readers):
-            time = reader.times[partition] = self._new_time(reader.flow.policy.source, known.get(index, ""))
+            horizon, _, stored = known.get(index, "").rpartition(HORIZON_END)
+            time = reader.times[partition] = self._new_time(reader.flow.policy.source, stored)
+            if reader.horizon is not None and horizon:
+                reader.horizon.restore(list(map(int, horizon.split())))
             for table in reader.flow.tables:
                 table.restore(partition, time.shown, logs)
         self.copies[partition] = self._copiers(partition)
@@ -96,11 +102,26 @@ class SourceStage(Stage):
 
     def commit(self, now_ms: int) -> None:
         for reader in self.running:
-            progress = {partition: reader.times[partition].progress() for partition in self.copies}
-            for partition, time_ms in self._read_ms.items():
-                progress[partition] = progress[partition]._replace(read_ms=time_ms)
+            times = {partition: reader.times[partition] for partition in self.copies}
+            progress = self._with_read_times({partition: time.progress() for partition, time in times.items()})
+            patient = None
+            if reader.flow.has_patient_targets:
+                patient = self._with_read_times({at: time.patient_progress() for at, time in times.items()})
+            if reader.horizon is not None and reader.horizon.is_due and progress:
+                newest = max(time.shown for time in progress.values())
+                reader.horizon.advance(combined_progress(progress.values()).closing, newest)
             self.progress[reader.flow.root] = progress
-            reader.flow.commit(progress, now_ms)
+            reader.flow.commit(progress, now_ms, patient)
+
+    def _with_read_times(self, progress: dict[int, TimeProgress]) -> dict[int, TimeProgress]:
+        for partition, time_ms in self._read_ms.items():
+            progress[partition] = progress[partition]._replace(read_ms=time_ms)
+        return progress
 
     def times(self, partition: int) -> str:
-        return ",".join([reader.times[partition].encode() for reader in self.running])
+        return ",".join([_encoded(reader.horizon) + reader.times[partition].encode() for reader in self.running])
+
+
+def _encoded(horizon: RevisionHorizon | None) -> str:
+    """Return the text that precedes a stream's time in the offset metadata."""
+    return " ".join(map(str, horizon.stored)) + HORIZON_END if horizon is not None and horizon.stored else ""

@@ -40,6 +40,9 @@ class Stage(ABC):
     def commit(self, now_ms: int) -> None:
         """Do the pending work, and pass the results and the event-time progress to the next stages."""
 
+    def await_silent_senders(self) -> None:  # noqa: B027 - a source has no senders
+        """Stop treating those senders as idle that have not reported since the last call."""
+
     def backlogged(self) -> set[int]:
         """Return the partitions whose work did not fit into the last commit."""
         return {partition for flow in self.flows for table in flow.tables for partition in table.backlogged()}

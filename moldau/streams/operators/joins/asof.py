@@ -17,9 +17,7 @@ from moldau.streams.columnar.owners import with_tasks
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.dsl.asof_joins import AsofJoinNode, check_event_time, time_units
 from moldau.streams.dsl.join_results import LEFT, RIGHT
-from moldau.streams.dsl.topology import REVISE_FOR
 from moldau.streams.dsl.values.expressions import fields_of
-from moldau.streams.dsl.windows import milliseconds
 from moldau.streams.execution.error_handling import reported_row
 from moldau.streams.execution.input_rows import InputRows
 from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, Operator, OperatorContext, StepContext
@@ -31,8 +29,6 @@ from moldau.streams.operators.joins.stored_values import Results
 from moldau.streams.state.keyed_store import key_prefix
 from moldau.streams.state.row_queue import peek_queues
 from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
-
-_REVISE_MS = milliseconds(REVISE_FOR, "revise_for")
 
 
 class AsofJoin(Operator[AsofRows]):
@@ -71,7 +67,8 @@ class AsofJoin(Operator[AsofRows]):
         # enough, because it follows the fastest input when all inputs are idle. The other input may still be days
         # behind, if an upstream step is holding back its rows.
         slowest = min((side.closing for side in progress.inputs if side.closing >= 0), default=UNKNOWN) - grace_ms
-        final = max(time.shown, min(time.closing, slowest) - _REVISE_MS)
+        age_ms = 0 if self._node.timing is None else self._node.timing.closed_age_ms
+        final = max(time.shown, min(time.closing, slowest) - age_ms)
         timed = deque(() if self._node.grace_ms is None else states.values())
         is_done = self._context.in_pieces(partial(self._work, states, timed, time, final))
         for state in states.values():

@@ -31,6 +31,7 @@ import msgspec
 from moldau.core.base.decoding import prepared
 from moldau.streams.dsl.asof_joins import AsofJoinNode
 from moldau.streams.dsl.join_results import LEFT, RIGHT
+from moldau.streams.dsl.time_rules import Timing
 from moldau.streams.execution.error_handling import EXPIRED, LATE
 from moldau.streams.execution.operator import OperatorContext, PartitionState
 from moldau.streams.operators.joins.stored_values import Result, Results, digest
@@ -77,7 +78,9 @@ class AsofRows(PartitionState):
         self._node = node
         self._partition = context.partition
         self._store = context.store
-        self._is_timed = node.grace_ms is not None
+        self._context = context
+        self._is_timed = node.timing is not None
+        self._timing = node.timing or Timing()
         self._state = msgspec.msgpack.decode(self._store.get(_STATE) or _encode(AsofState()), type=prepared(AsofState))
         self._saved = _encode(self._state)
         self._results = results
@@ -192,7 +195,7 @@ class AsofRows(PartitionState):
 
         `most` limits the batch size.
         """
-        released = FUTURE if time.ended and not self._node.grace_ms else time.closing
+        released = FUTURE if time.ended and not self._timing.given_grace_ms else time.closing
         due = list(islice(self._before(_WAITING, released), most))
         for entry, stored in due:
             self._store.delete(entry)
@@ -213,8 +216,10 @@ class AsofRows(PartitionState):
         """
         count = 0
         for entry, _ in islice(self._starting(_FINAL), most):
-            if key_time(entry[1:]) >= final and self._state.revisable_bytes <= self._node.revise_bytes:
-                break
+            if (time := key_time(entry[1:])) >= final:
+                if self._state.revisable_bytes <= self._timing.revise_bytes:
+                    break
+                self._context.shorten(time)
             self._state.final = max(self._state.final, self._forget(entry[_ID]).time)
             count += 1
         return count

@@ -1,8 +1,8 @@
 """Holds the rows of one partition of a join of two streams, and deletes them when they are no longer needed.
 
-A record is stored for as long as a partner (a matching record of the other side) can arrive without being late. If an
-input is idle, event time advances without it, and may advance too far. Records are then kept longer, within the limits
-`revise_for` and `revise_bytes`. If later steps read only simple fields, only these fields are stored.
+A record is stored for as long as a partner (a matching record of the other side) can arrive in time. After that, it is
+kept for late partners, within the limits `revise_for` and `revise_bytes`. If later steps read only simple fields, only
+these fields are stored.
 
     "s"        a `StreamJoinState` in msgpack
     "0", "1"   the rows of the left and of the right side, by their key's code
@@ -18,7 +18,6 @@ within a commit's time limit wait in a `RowQueue`.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from operator import attrgetter
 
 import msgspec
 
@@ -32,7 +31,6 @@ from moldau.streams.state.sorted_rows import ChunkCache, SortedRows
 from moldau.streams.state.time_progress import FUTURE, UNKNOWN, TimeProgress
 
 _STATE_KEY = b"s"
-_last_time = attrgetter("last_time")
 
 
 class StreamJoinState(msgspec.Struct):
@@ -59,12 +57,14 @@ class JoinPartition(PartitionState):
         self._bound = node.bound
         self._store = context.store
         self._columns = columns
-        # Whether a chunk is kept only for corrections.
-        self._has_closed = any(info.closed_ms for rows in self.rows for info in rows.chunks.values())
+        self._context = context
+        # The size of the chunks that are kept only for corrections.
+        self._closed_bytes = sum(info.size for rows in self.rows for info in rows.chunks.values() if info.closed_ms)
+        self._checked_until = UNKNOWN
         self._check_columns()
 
     def is_due(self, _now_ms: int) -> bool:
-        return self._has_closed
+        return bool(self._closed_bytes) and not self._bound.timing.rules.revises
 
     def save(self) -> None:
         """Write the new rows, the queued results and the counters to the store."""
@@ -80,34 +80,52 @@ class JoinPartition(PartitionState):
     def evict(self, time: TimeProgress, now_ms: int, awaited: Sequence[bool]) -> None:
         """Delete the chunks of stored rows that no future record can match.
 
-        A chunk may look expired only because event time advanced while an input was idle. That input may still send a
-        match, so the chunk is kept until the age or size limit is exceeded. `awaited` says for each side whether
-        its rows are needed until those of the other side stop waiting.
+        A chunk is closed when only a late record can still match it. It is then kept until that record would be too
+        late, or a limit is exceeded. `awaited` says for each side whether its rows are needed until those of the other
+        side stop waiting.
         """
-        closed = []
+        timing = self._bound.timing
+        # If late records revise, most chunks are closed, and they need no look until the horizon moves.
+        checks_closed = not timing.rules.revises or time.shown > self._checked_until
+        has_closed = False
         for side, rows in enumerate(self.rows):
-            oldest = min(map(_last_time, rows.chunks.values()), default=FUTURE)
-            if not self._has_closed and self._needed_until(side, oldest, awaited) >= time.closing:
+            chunks = rows.chunks.items() if checks_closed else rows.open_chunks.items()
+            oldest = min((info.last_time for _, info in chunks), default=FUTURE)
+            if not (checks_closed and self._closed_bytes) and self._needed_until(side, oldest, awaited) >= time.closing:
                 continue
-            for number, info in list(rows.chunks.items()):
+            for number, info in list(chunks):
                 needed = self._needed_until(side, info.last_time, awaited)
                 if needed < time.shown:
                     self._drop(side, number)
                 elif needed < time.closing:
-                    closed.append((info.last_time, side, number, info.size, rows.closed_since(number, now_ms)))
-                elif info.closed_ms:
-                    rows.closed_since(number, None)
-        self._has_closed = False
-        size = 0
-        for _, side, number, chunk_bytes, since_ms in sorted(closed, reverse=True):
-            size += chunk_bytes
-            if size > self._node.revise_bytes or now_ms - since_ms >= self._node.revise_ms:
-                self._drop(side, number)
-            else:
-                self._has_closed = True
+                    has_closed |= not info.closed_ms
+                    rows.set_closed(number, max(now_ms, 1))
+                elif info.closed_ms and not timing.rules.revises:
+                    rows.set_closed(number, None)
+        self._checked_until = time.shown
+        if has_closed or (checks_closed and self._closed_bytes):
+            self._limit_closed(now_ms)
         for rows, evicted in zip(self.unmatched, self.counters.evicted, strict=True):
             for number in [number for number, info in rows.chunks.items() if info.last_time <= evicted]:
                 rows.drop(number)
+
+    def _limit_closed(self, now_ms: int) -> None:
+        """Delete the oldest closed chunks, until the rest are within the limits on age and size."""
+        timing = self._bound.timing
+        closed = [
+            (info.last_time, side, number, info.size, info.closed_ms)
+            for side, rows in enumerate(self.rows)
+            for number, info in rows.chunks.items()
+            if info.closed_ms
+        ]
+        self._closed_bytes = size = 0
+        for last_time, side, number, chunk_bytes, since_ms in sorted(closed, reverse=True):
+            size += chunk_bytes
+            if size > timing.revise_bytes or now_ms - since_ms >= timing.closed_age_ms:
+                self._drop(side, number)
+                self._context.shorten(last_time)
+            else:
+                self._closed_bytes += chunk_bytes
 
     def _needed_until(self, side: int, time: int, awaited: Sequence[bool]) -> int:
         """Return the last stream time at which a row with this timestamp can be needed."""

@@ -77,7 +77,7 @@ class StreamJoinOperator(Operator[JoinPartition]):
         self._fields = [node.stored_fields(side) for side in _SIDES]
         self._columns = [{VALUE: "whole values"} if typed is None else typed for typed in self._typed_fields()]
         # Whether every unmatched result may have to be retracted later. If false, an unmatched result can be retracted
-        # only if it was emitted because an input was idle.
+        # only until the watermark has passed it.
         self._always_revises = node.is_eager or any(side.is_updating for side in node.sides)
         self._keeps_stream_time = node.is_eager and not node.is_updating and node.time_side is None
         self._candidates: tuple[list[pl.DataFrame], list[pl.DataFrame]] = ([], [])  # possibly unmatched rows, by side
@@ -388,7 +388,7 @@ class StreamJoinOperator(Operator[JoinPartition]):
                 waiting.add(in_order(rows.filter(pl.col(CODE) >= time.closing)))
             due = [frame.drop(CODE).rename({_KEY_CODE: CODE}) for frame in taken if frame.height]
             for state in self._states:
-                state.counters.final = time.shown
+                state.counters.final = max(state.counters.final, time.shown)
         if not due:
             return
         rows = in_order(pl.concat(due, how="diagonal"))

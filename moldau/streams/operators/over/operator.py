@@ -88,7 +88,7 @@ class OverOperator(Operator[PendingChanges]):
             return [times if is_done else TimeProgress()] * len(states)
         final, closed = (self._window_start(time - node.grace_ms) for time in (times.shown, times.closing))
         times = times._replace(shown=final, closing=closed)
-        released = FUTURE if times.ended and node.window is None and not node.grace_ms else closed
+        released = FUTURE if times.ended and node.window is None and not node.timing.given_grace_ms else closed
         is_done = self._context.in_pieces(partial(self._apply, deque(states.values()), released, now_ms))
         dues = [None if is_done else state.first_due(released) for state in states.values()]
         if finished := deque(state for state, due in zip(states.values(), dues, strict=True) if due is None):

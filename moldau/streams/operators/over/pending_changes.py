@@ -5,8 +5,8 @@ It also deletes old rows.
     Key                                   Value
     "p" + due + group key + a row's key   a `_Pending` change in msgpack
     "r" + window + group key + ...        the rows; see `sorted_groups`
-    "a" + due + group key                 a msgpack array [the group key, the clock's time]: the group has non-final
-                                          rows
+    "a" + due + group key                 an `_Applied` in msgpack: the group has non-final rows
+    "s"                                   the total size in these entries
     "t"                                   the first due time that has not expired
 
 A row's due time is its timestamp. With windows, it is the last millisecond of the row's window, and also identifies
@@ -36,7 +36,9 @@ from moldau.streams.state.time_progress import FUTURE, UNKNOWN
 _PENDING = b"p"
 _ROWS = b"r"
 _APPLIED = b"a"
+_APPLIED_BYTES = b"s"
 _EXPIRED_BEFORE = b"t"
+_ROW_BYTES = 100  # what a row and its "a" entry take besides the row's value
 
 
 class _Pending(NamedTuple):
@@ -45,11 +47,17 @@ class _Pending(NamedTuple):
     row: Row
 
 
+class _Applied(NamedTuple):
+    group_key: bytes
+    applied_ms: int
+    size: int = 0  # counts towards `revise_bytes`
+
+
 _key_of = attrgetter("key")
 _time_of = attrgetter("row.time")
 _encode = msgspec.msgpack.Encoder().encode
 _decode_pending = msgspec.msgpack.Decoder(_Pending).decode
-_decode_applied = msgspec.msgpack.Decoder(tuple[bytes, int]).decode
+_decode_applied = msgspec.msgpack.Decoder(_Applied).decode
 
 
 class PendingChanges(PartitionState):
@@ -66,10 +74,13 @@ class PendingChanges(PartitionState):
         self.new: dict[tuple[int, bytes], dict[bytes, RowChange]] = defaultdict(dict)
         self._may_have_pending = True  # False saves a range scan in each commit.
         self._has_applied = node.is_timed  # whether the store may have "a" entries
+        self._applied_bytes = key_time(self.store.get(_APPLIED_BYTES) or time_key(0))
         self.expired_before = key_time(self.store.get(_EXPIRED_BEFORE) or time_key(UNKNOWN))
 
     def is_due(self, _now_ms: int) -> bool:
         """Return whether any results can still be corrected, because that time ends by the clock."""
+        if self._node.timing.rules.revises:
+            return False
         self._has_applied = self._has_applied and any(self.store.range(_APPLIED, prefix_end(_APPLIED)))
         return self._has_applied
 
@@ -100,6 +111,7 @@ class PendingChanges(PartitionState):
     def apply(self, before: int, now_ms: int, most_rows: int) -> int:
         """Apply about `most_rows` changes that are due before a time, buffer the results, and return the count."""
         count = 0
+        applied: dict[bytes, _Applied] = {}
         if not (pending := self._take_pending(before, most_rows)):
             return 0
         updates = self.groups.update({group_prefix(*group): changes for group, changes in pending.items()})
@@ -111,10 +123,27 @@ class PendingChanges(PartitionState):
                 self._results.add(group_key, update, time, self._context.partition)
             if self._node.is_timed:
                 due = time if self._node.window is None else window
-                self._has_applied = True
-                self.store.put(_APPLIED + time_key(due) + key_prefix(group_key), _encode((group_key, now_ms)))
+                size = sum(_ROW_BYTES + len(change.row.value) for change in changes)
+                applied[_APPLIED + time_key(due) + key_prefix(group_key)] = _Applied(group_key, now_ms, size)
             count += len(changes)
+        if applied:
+            self._store_applied(applied)
         return count
+
+    def _store_applied(self, applied: dict[bytes, _Applied]) -> None:
+        """Store which groups have rows that are not final, and add the sizes to those of earlier changes."""
+        self._has_applied = True
+        if not self._node.timing.rules.revises:  # The size is not limited then.
+            self.store.put_many(list(applied), [_encode(entry[:2]) for entry in applied.values()])
+            return
+        earlier = [_decode_applied(stored).size if stored else 0 for stored in self.store.get_many(list(applied))]
+        totals = (entry._replace(size=entry.size + size) for entry, size in zip(applied.values(), earlier, strict=True))
+        self.store.put_many(list(applied), list(map(_encode, totals)))
+        self._count_bytes(sum(entry.size for entry in applied.values()))
+
+    def _count_bytes(self, added: int) -> None:
+        self._applied_bytes += added
+        self.store.put_or_delete(_APPLIED_BYTES, time_key(self._applied_bytes) if self._applied_bytes else None)
 
     def _take_pending(self, before: int, most_rows: int) -> dict[tuple[int, bytes], list[RowChange]]:
         """Remove about `most_rows` pending changes that are due, and return them by window and group.
@@ -144,16 +173,22 @@ class PendingChanges(PartitionState):
     def forget(self, closed: int, now_ms: int, most_groups: int) -> int:
         """Delete the rows whose results can no longer change. Return the number of groups handled.
 
-        A result cannot change once it is final, or once its time for corrections (`revise_ms`) has passed. A row is
-        kept while it is still in the window frame of a later row.
+        A result cannot change once it is final, or once a limit of the step's `Timing` is exceeded. A row is kept
+        while it is still in the window frame of a later row.
         """
+        timing = self._node.timing
         count = 0
         stop = _APPLIED + time_key(max(closed, self.expired_before))
         for key, data in islice(self.store.range(_APPLIED, stop), most_groups):
             due = key_time(key[1:])
-            group_key, applied_ms = _decode_applied(data)
-            if due >= self.expired_before and now_ms < applied_ms + self._node.revise_ms:
-                break
+            group_key, applied_ms, size = _decode_applied(data)
+            if due >= self.expired_before:
+                is_small = self._applied_bytes <= timing.revise_bytes
+                if is_small and now_ms < applied_ms + timing.closed_age_ms:
+                    break
+                self._context.shorten(due)
+            if size:
+                self._count_bytes(-size)
             if self._node.window is None:
                 self.groups.trim(group_prefix(0, group_key), due)
             else:

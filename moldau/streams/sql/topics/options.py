@@ -81,7 +81,12 @@ _SOURCE_OPTIONS: Parsers = {
     "errors": _one_of(*ERRORS),
     "dead_letters": _topic,
 }
-STREAM_OPTIONS: Parsers = {"idle": _optional_duration, "ahead": _duration, "repeated_rows": _flag}
+STREAM_OPTIONS: Parsers = {
+    "idle": _optional_duration,
+    "ahead": _duration,
+    "repeated_rows": _flag,
+    "late_records": _topic,
+}
 KEYED_OPTIONS: Parsers = {"history": _duration, "history_rows": _count, "snapshot_wait": _duration}
 TABLE_OPTIONS: Parsers = {**_SOURCE_OPTIONS, **STREAM_OPTIONS, **KEYED_OPTIONS}
 VIEW_OPTIONS: Parsers = {

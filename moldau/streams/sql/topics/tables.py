@@ -18,6 +18,7 @@ from sqlglot import exp
 from moldau.streams.dsl.captured_tables import DEBEZIUM
 from moldau.streams.dsl.row_metadata import SOURCE_TIMESTAMP
 from moldau.streams.dsl.stream import Stream
+from moldau.streams.dsl.time_rules import DEFAULT_GRACE
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS
 from moldau.streams.dsl.values.expressions import Expr
 from moldau.streams.dsl.values.field_types import FieldType
@@ -104,7 +105,7 @@ class DeclaredTable:
         self.hidden_columns = {
             name: RECORD_COLUMNS[name][0] for name in hidden if name not in map(folded, [*self.columns, *order])
         }
-        self.grace: timedelta = self.options.pop("grace", timedelta(0))
+        self.grace: timedelta = self.options.pop("grace", DEFAULT_GRACE)
         required = [declaration.name for declaration in declarations if declaration.is_required]
         form = self._take_format()
         # In msgpack and Protobuf, a string in a JSON column is normally assumed to be JSON text. Do not assume that for

@@ -34,6 +34,7 @@ from moldau.streams.sql.translation import Translation
 from moldau.streams.sql.values.types import field_type
 
 KEEP = timedelta(minutes=10)
+_LETTER_OPTIONS = ("dead_letters", "late_records")
 _KINDS = {
     Changes.NONE: ViewKind.APPEND_ONLY,
     Changes.CORRECTIONS: ViewKind.WINDOWED,
@@ -50,8 +51,9 @@ class WrittenTopics:
         self._tables: list[DeclaredTable] = []
 
     def add_table(self, table: DeclaredTable) -> None:
-        if view := self._views.get(table.options.get("dead_letters", "")):
-            raise SqlError(f"dead_letters is the topic of the view {view}: choose another topic")
+        for option in _LETTER_OPTIONS:
+            if view := self._views.get(table.options.get(option, "")):
+                raise SqlError(f"{option} is the topic of the view {view}: choose another topic")
         self._tables.append(table)
         self._check_tables()
 
@@ -64,7 +66,7 @@ class WrittenTopics:
         topic = options["topic"]
         if view := self._views.get(topic):
             raise SqlError(f"the view {view} writes to {topic} too: choose another topic, or use UNION ALL")
-        if any(table.options.get("dead_letters") == topic for table in self._tables):
+        if any(table.options.get(option) == topic for table in self._tables for option in _LETTER_OPTIONS):
             raise SqlError(f"{topic} is a table's dead letter topic: choose another topic")
         if any(table.is_read and table.options["topic"] == topic for table in self._tables):
             raise SqlError(f"this query or an earlier one reads {topic}, so rows could loop: choose another topic")

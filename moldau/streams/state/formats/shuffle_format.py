@@ -32,6 +32,7 @@ class ShuffleProgress(msgspec.Struct, array_like=True, tag=2, omit_defaults=True
     # values.
     offsets: list[tuple[str, int, int]] = []
     read_ms: int | None = None  # `TimeProgress.read_ms`, if it is known
+    drained: bool = False
 
 
 class OperatorCheckpoint(msgspec.Struct):
@@ -47,6 +48,7 @@ class OperatorCheckpoint(msgspec.Struct):
     labels: list[str] = []  # the label of each input
     # The progress of `TableRelay`: for each receiving operator, the key of the next stored row to send.
     relayed: dict[str, bytes | None] | msgspec.UnsetType = msgspec.UNSET
+    horizon: list[int] | msgspec.UnsetType = msgspec.UNSET  # see `RevisionHorizon.stored`
 
 
 encode = msgspec.msgpack.encode
