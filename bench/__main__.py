@@ -42,6 +42,7 @@ from bench.platform_start import PlatformStart
 from bench.projections import projection_rows
 from bench.python_consumer import PythonConsume
 from bench.readers.row import PartitionedReaders
+from bench.revisions import revision_rows
 from bench.rows import Closable, HasCeilings, HasJvms, Measured, Row, Scale, SmallProduce, all_rows
 from bench.shapes.rows import shape_rows
 from bench.share_groups import share_rows
@@ -148,6 +149,7 @@ def rows_by_start() -> dict[Start, list[Row]]:
         *stream_index_rows(),
         *streams_rows(),
         *stream_peer_rows(),
+        *revision_rows(),
         WordCount(),
         *shape_rows(),
         *view_rows(),

@@ -1,20 +1,23 @@
 """Moldau's side of the rows in `bench/stream_peers.py`.
 
 Each line of the standard input is a job: BOOTSTRAP APPLICATION JOB. It writes the topic JOB. With `--sql`, the
-Nexmark queries are those written in SQL.
+Nexmark queries are those written in SQL. The jobs "count" and "late-count" are that of `view_counts.py`.
 """
 
 from __future__ import annotations
 
 import gc
 import sys
+from datetime import timedelta
+from functools import partial
 
 import msgspec
 
 from bench.nexmark.queries import QUERIES
 from bench.nexmark.sql_queries import SQL_QUERIES
 from bench.nexmark.values import Bid
-from moldau.streams import App, Context
+from bench.view_counts import View
+from moldau.streams import App, Context, count, tumbling
 
 
 class HighestBid(msgspec.Struct):
@@ -36,9 +39,21 @@ def highest_bids(app: App) -> None:
     bids.process("highest", on_bid, state=tuple[int, int], value=HighestBid).to("highest-bids")
 
 
+def view_counts(topic: str, job: str, app: App) -> None:
+    views = app.stream(topic, value=View, timestamp="at").group_by_key()
+    views.window(tumbling(timedelta(seconds=10))).aggregate("per-window", n=count()).to(job)
+
+
+_OTHERS = {
+    "highest-bids": highest_bids,
+    "count": partial(view_counts, "views", "count"),
+    "late-count": partial(view_counts, "late-views", "late-count"),
+}
+
+
 def run(bootstrap: str, name: str, job: str) -> None:
     app = App(name, bootstrap_servers=bootstrap, settings={"commit.interval.ms": "1000"})  # as the peers
-    {**(SQL_QUERIES if "--sql" in sys.argv else QUERIES), "highest-bids": highest_bids}[job](app)
+    {**(SQL_QUERIES if "--sql" in sys.argv else QUERIES), **_OTHERS}[job](app)
     gc.collect()  # the job before this one
     print("started", flush=True)
     app.run(http="", once=True)

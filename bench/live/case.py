@@ -16,6 +16,7 @@ JOIN = "join"
 VIEWS = "views"  # the count, and 99 views whose input does not change
 CAPTURE = "capture"  # the join, over tables that are captured from PostgreSQL
 PROCESSOR = "processor"
+WINDOW = "window"
 # The jobs of `steps.py`, each with the engine that it is written for.
 STEPS = {
     PROCESSOR: PYTHON,
@@ -24,10 +25,13 @@ STEPS = {
     "topic-lookup": PYTHON,
     "session": PYTHON,
     "sliding": PYTHON,
+    WINDOW: PYTHON,
     "stream-join": PYTHON,
     "asof-join": PYTHON,
     "over": PYTHON,
 }
+RECORDS_PER_S = 500
+GAP_MS = 500  # of a session; each account gets a record at most every four seconds, so a window holds one record
 
 QUIET_TABLES = tuple(f"quiet_{number}" for number in range(9))
 # Each quiet view has a table, and the amount that the rows must exceed.
@@ -39,6 +43,8 @@ class Case(NamedTuple):
     engine: str
     partitions: int
     processes: int = 1
+    records_per_s: int = RECORDS_PER_S
+    defaults: str = "0.6"
 
     @property
     def name(self) -> str:

@@ -2,13 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from typing import NamedTuple
 
 from bench import streams
 from bench.figures import Figure
-from bench.live.case import CAPTURE, COUNT, JOIN, KAFKA_STREAMS, PROCESSOR, PYTHON, QUIX, SQL, STEPS, VIEWS, Case
+from bench.live.case import (
+    CAPTURE,
+    COUNT,
+    GAP_MS,
+    JOIN,
+    KAFKA_STREAMS,
+    PROCESSOR,
+    PYTHON,
+    QUIX,
+    RECORDS_PER_S,
+    SQL,
+    STEPS,
+    VIEWS,
+    WINDOW,
+    Case,
+)
 from bench.live.running import LiveRun, loaded_run, new_broker
 from bench.peers.installation import PATHWAY_VERSION, QUIX_VERSION
 from bench.rows import Measured, Row, Scale
@@ -16,6 +31,8 @@ from bench.sides import Side
 from tests.support.brokers.moldau_broker import MoldauBroker
 
 _UNITS = {"p50": "ms", "p99": "ms", "CPU": "cores"}
+_SLOW_PER_S = 10
+_SLOW_FACTOR = 3  # A round with so few records lasts this much longer.
 
 
 class Comparison(NamedTuple):
@@ -25,6 +42,7 @@ class Comparison(NamedTuple):
     case: Case
     peer: Case
     against: str
+    wait_ms: int = 0  # the part of the case's delay that its job asks for
 
 
 class LiveRow:
@@ -35,6 +53,7 @@ class LiveRow:
     def __init__(self, name: str, comparisons: Sequence[Comparison]) -> None:
         self.name = name
         self._cases = {"moldau": [each.case for each in comparisons], "peer": [each.peer for each in comparisons]}
+        self._waits_ms = {each.case: each.wait_ms for each in comparisons}
         self.figures = tuple(
             Figure(f"{name}: {comparison.label} {what}", unit, "synced", against=comparison.against)
             for comparison in comparisons
@@ -53,10 +72,14 @@ class LiveRow:
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
         cases = self._cases[side.name]
-        samples = {case: self._runs[case].measure(scale.seconds) for case in dict.fromkeys(cases)}
+        samples = {
+            case: self._runs[case].measure(scale.seconds * (1 if case.records_per_s > _SLOW_PER_S else _SLOW_FACTOR))
+            for case in dict.fromkeys(cases)
+        }
         values: list[float] = []
         for case in cases:
-            values += samples[case].p50_ms, samples[case].p99_ms, samples[case].usage.cores
+            wait_ms = self._waits_ms.get(case, 0)
+            values += samples[case].p50_ms - wait_ms, samples[case].p99_ms - wait_ms, samples[case].usage.cores
         return Measured(dict(zip(self.figures, values, strict=True)), samples[cases[0]].usage)
 
     def jvm_pids(self, side: Side) -> list[int]:
@@ -83,6 +106,8 @@ def live_rows() -> list[Row]:
         _row("live-100-views", [Case(VIEWS, SQL, 12)], "only the view that changes"),
         _row("live-quix", [Case(PROCESSOR, PYTHON, 12)], f"Quix Streams {QUIX_VERSION}", Case(PROCESSOR, QUIX, 12)),
         *(_step_row(Case(step, engine, 12)) for step, engine in STEPS.items()),
+        _quiet_row("live-quiet-steps", {PROCESSOR: 0, "deduplicate": 0, "lookup": 0, "topic-lookup": 0}),
+        _quiet_row("live-quiet-windows", {WINDOW: 0, "session": GAP_MS}),
     ]
 
 
@@ -100,6 +125,17 @@ def _step_row(case: Case) -> LiveRow:
         Comparison("beside the count", case, case._replace(job=COUNT), "the count"),
     ]
     return LiveRow(f"live-step-{case.job}", comparisons)
+
+
+def _quiet_row(name: str, waits_ms: Mapping[str, int]) -> LiveRow:
+    """Return a row that compares steps with the count under the defaults of 0.7, with few and with many records."""
+    comparisons = []
+    for rate in _SLOW_PER_S, RECORDS_PER_S:
+        count = Case(COUNT, PYTHON, 12, records_per_s=rate, defaults="0.7")
+        for job, wait_ms in waits_ms.items():
+            case = count._replace(job=job, engine=STEPS[job])
+            comparisons.append(Comparison(f"{job} at {rate}/s", case, count, "the count", wait_ms))
+    return LiveRow(name, comparisons)
 
 
 def _in_both_languages(job: str, partitions: int) -> list[Case]:

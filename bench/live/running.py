@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import random
 import subprocess
 import sys
 import time
@@ -30,7 +31,7 @@ from tests.support.brokers.process import CLOCK_TICKS
 from tests.support.wire.connection import Wire
 from tests.support.wire.topic_admin import admin_client, wait_until_served
 
-RECORDS_PER_S = 500
+_BATCHED_PER_S = 100  # At lower rates, each record is written alone.
 _LEAD_IN_S = 0.3  # unmeasured input before each round, because the program has been idle
 _RESULT_TIMEOUT_S = 60.0
 _POLL_S = 0.1
@@ -90,10 +91,14 @@ class LiveRun:
 
     def _send_for(self, seconds: float) -> None:
         begun_s = time.monotonic()
-        for number in range(0, int(seconds * RECORDS_PER_S), RECORDS_PER_WRITE):
-            while (left_s := begun_s + number / RECORDS_PER_S - time.monotonic()) > 0:
+        rate = self.case.records_per_s
+        size = RECORDS_PER_WRITE if rate >= _BATCHED_PER_S else 1
+        for number in range(0, int(seconds * rate), size):
+            # Single records are sent at uneven intervals, so that they do not stay in step with the commits.
+            due = number + (random.random() if size == 1 else 0)
+            while (left_s := begun_s + due / rate - time.monotonic()) > 0:
                 self._receive(left_s + 0.001)  # librdkafka rounds down to milliseconds, and would not wait at all
-            self._send([self.workload.next_change() for _ in range(RECORDS_PER_WRITE)])
+            self._send([self.workload.next_change() for _ in range(size)])
             self._receive(0)
 
     def _send(self, changes: Sequence[Change]) -> None:

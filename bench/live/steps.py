@@ -6,10 +6,10 @@ from datetime import timedelta
 
 import msgspec
 
-from bench.live.case import Case
-from moldau.streams import App, Context, Stream, count, max, record_timestamp, running, session, sliding, sum
+from bench.live.case import GAP_MS, Case
+from moldau.streams import App, Context, Stream, count, max, record_timestamp, running, session, sliding, sum, tumbling
 
-_GAP = timedelta(milliseconds=500)  # Each account gets a record every four seconds, so a window holds one record.
+_GAP = timedelta(milliseconds=GAP_MS)
 _WITHIN = timedelta(seconds=5)
 
 
@@ -65,10 +65,17 @@ def _results(app: App, case: Case) -> Stream:
             return app.stream(topic, value=Payment).deduplicate("id", within=_WITHIN)
         case "topic-lookup":
             return app.stream(topic, value=Amount).join(app.table(case.topic("tiers"), value=Tier), on="account")
-        case "session" | "sliding":
-            window = session(_GAP) if case.job == "session" else sliding(_GAP)
+        case "session" | "sliding" | "window":
+            # The tumbling window ends with its record, so that the whole delay comes after its end.
+            windows = {
+                "session": session(_GAP),
+                "sliding": sliding(_GAP),
+                "window": tumbling(timedelta(milliseconds=1)),
+            }
             by_account = app.stream(topic, value=Payment).group_by("account")
-            return by_account.window(window).aggregate("windows", n=max("n"), amount=sum("amount"))
+            return by_account.window(windows[case.job], timedelta(0)).aggregate(
+                "windows", n=max("n"), amount=sum("amount")
+            )
         case "stream-join":
             payments = app.stream(topic, value=Payment).select("id", "account", "amount")
             return payments.join(

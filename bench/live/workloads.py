@@ -7,7 +7,18 @@ from collections import Counter, deque
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from bench.live.case import CAPTURE, CAPTURE_ALONE, COUNT, JOIN, PROCESSOR, QUIET_TABLES, QUIET_VIEWS, VIEWS, Case
+from bench.live.case import (
+    CAPTURE,
+    CAPTURE_ALONE,
+    COUNT,
+    JOIN,
+    PROCESSOR,
+    QUIET_TABLES,
+    QUIET_VIEWS,
+    VIEWS,
+    WINDOW,
+    Case,
+)
 
 ACCOUNTS = 2_000
 ORDERS = 5_000
@@ -209,6 +220,7 @@ _WORKLOADS: dict[str, type[Workload]] = {
     "topic-lookup": PaymentsAndTiers,
     "session": NumberedPayments,
     "sliding": NumberedPayments,
+    WINDOW: NumberedPayments,
     "stream-join": PaymentsAfterQuotes,
     "asof-join": PaymentsAfterQuotes,
     "over": RunningTotals,

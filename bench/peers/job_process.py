@@ -42,6 +42,11 @@ class JobProcess:
         self.compiler_share = (compiler_then - compiler) / used.cpu_seconds
         return used
 
+    def peak_bytes(self) -> int:
+        """Return the most memory that the process has had."""
+        status = Path(f"/proc/{self._process.pid}/status").read_text()
+        return int(status.partition("VmHWM:")[2].split()[0]) * 1024
+
     def close(self) -> None:
         self._process.kill()
         self._process.communicate()

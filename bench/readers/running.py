@@ -21,7 +21,8 @@ from msgspec.json import encode
 
 from bench.applications import running
 from bench.change_sink import worker_command
-from bench.live.running import RECORDS_PER_S, Sample, tree_cpu_seconds
+from bench.live.case import RECORDS_PER_S
+from bench.live.running import Sample, tree_cpu_seconds
 from bench.live.workloads import ACCOUNTS
 from bench.readers.program import SINK, SUBSCRIPTION
 from bench.rows import PRODUCE_VERSION

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from datetime import timedelta
 
+import pytest
+
 from moldau.streams import App, TestDriver, count, tumbling
 
 
+@pytest.mark.old_defaults
 def test_the_driver_routes_keys_and_closes_windows_as_its_clock_moves() -> None:
     app = App("test")
     words = app.stream("words", value=str)

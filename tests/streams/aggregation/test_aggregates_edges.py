@@ -121,6 +121,7 @@ def test_models_and_decimals_are_ranked_exploded_and_grouped_again():
     assert TableQuery(driver._engine, "best", None).row("", "a")["top"][0]["price"] == "2.5"
 
 
+@pytest.mark.old_defaults
 def test_regrouped_windows_expire_only_once_they_are_final():
     app = App("app")
     counts = app.stream("in", value=Row).group_by("group").window(s.tumbling(SECOND)).aggregate("counts", n=s.count())
@@ -160,6 +161,7 @@ def test_stored_records_of_another_type_are_rejected(aggregate):
         driver.send("in", {"group": "a", "n": "one"})
 
 
+@pytest.mark.old_defaults
 def test_stored_windows_are_revised_evicted_and_queried():
     app = App("app")
     windows = app.stream("in", value=Row).group_by("group").window(s.tumbling(SECOND), revise_for=60 * SECOND)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from datetime import timedelta
 
+import pytest
+
 from moldau.console.pages.programs import chains, origin
 from moldau.streams import App, TestDriver, col
 from moldau.streams.dsl.drawing import as_dot, as_mermaid, as_text
@@ -39,6 +41,7 @@ def test_the_report_describes_operators_for_the_console() -> None:
     assert [len(chain.steps) for chain in chains(steps)] == [3, 2, 2]
 
 
+@pytest.mark.old_defaults
 def test_the_watermark_of_an_operator_is_that_of_its_slowest_input() -> None:
     app = program()
     driver = TestDriver(app, partitions=1, now_ms=int(timedelta(days=1).total_seconds() * 1000))

@@ -163,6 +163,7 @@ def test_rows_without_the_field_are_retracted_from_joins_and_lookups() -> None:
 
 
 @pytest.mark.parametrize("waits", [True, False])
+@pytest.mark.old_defaults
 def test_a_processor_gets_the_field_of_waiting_records(waits) -> None:
     def processed(row: type, function=lambda _, ctx: ctx.emit({"cents": -1})) -> App:
         app = App("test")

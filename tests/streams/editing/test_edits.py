@@ -414,6 +414,7 @@ def test_a_step_that_moves_across_a_merge_applies_once_to_waiting_records() -> N
     assert written(driver, "cents") == [("a", 10)]
 
 
+@pytest.mark.old_defaults
 def test_smaller_windows_before_a_processor_cover_the_window_that_was_open() -> None:
     def alerts(minutes: int) -> App:
         app = App("test")

@@ -98,6 +98,7 @@ def test_a_commit_that_runs_out_of_time_leaves_each_partition_its_own_work(step,
 
 
 @pytest.mark.parametrize("step", STEPS)
+@pytest.mark.old_defaults
 def test_a_step_runs_once_for_all_partitions_and_not_at_all_without_work(step, monkeypatch):
     driver = driver_of(step)
     put_events(driver, random.Random(1), 0, 40)

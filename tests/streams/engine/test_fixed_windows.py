@@ -41,6 +41,7 @@ def results(driver):
 
 
 @pytest.mark.parametrize("seed", slow_after_first(seed_range("hopping", test=2, prove=300)))
+@pytest.mark.old_defaults
 def test_hopping_windows_equal_a_model_under_any_batching_idleness_and_restart(seed):
     random_ = random.Random(seed)
     size, every = random_.choice([(30, 10), (25, 10), (10, 10), (12, 3)])
@@ -93,6 +94,7 @@ def test_hopping_windows_equal_a_model_under_any_batching_idleness_and_restart(s
     assert {msgspec.msgpack.decode(key) for (_, key), value in state.items() if value} <= {"times", "shape"}
 
 
+@pytest.mark.old_defaults
 def test_a_record_counts_as_late_only_if_it_misses_all_its_windows():
     app, _ = counting(hopping(ms(30), every=ms(10)))
     driver = TestDriver(app)
@@ -106,6 +108,7 @@ def test_a_record_counts_as_late_only_if_it_misses_all_its_windows():
     assert (view.closed(), view.rows(100)[0]["n"]) == (90, 2)
 
 
+@pytest.mark.old_defaults
 def test_hopping_windows_that_expired_are_not_emitted_again():
     app, _ = counting(hopping(ms(20_000), every=ms(10_000)), revise_bytes=0)
     driver = TestDriver(app)
@@ -120,6 +123,7 @@ def test_hopping_windows_that_expired_are_not_emitted_again():
     assert app.view("t").windows() == []
 
 
+@pytest.mark.old_defaults
 def test_a_reduce_merges_panes_in_order_and_a_result_fails_alone():
     def last(a, b):
         return Bid(a.item, b.at, a.price * 10 // b.price)
@@ -155,6 +159,7 @@ def test_many_groups_travel_in_chunks_to_the_partitions_of_their_keys():
     assert Counter(results(driver)) == {(0, 2): 9, (10, 2): 9, (0, 1): 293, (10, 1): 293}
 
 
+@pytest.mark.old_defaults
 def test_a_window_that_is_on_disk_closes_in_ranges_of_groups(monkeypatch):
     monkeypatch.setattr(AggregateView, "is_spilled", lambda *_: True)
     monkeypatch.setattr(ordered_groups, "_PAGE_ROWS", 2)
@@ -191,6 +196,7 @@ def utc(text):
         ("month", "America/New_York", "2020-03-01T04:59", "2020-02-01T05:00", 29 * 24),
     ],
 )
+@pytest.mark.old_defaults
 def test_calendar_windows_follow_the_local_clock(unit, zone, time, start, hours):
     app, _ = counting(calendar(unit, zone))
     driver = TestDriver(app)

@@ -181,6 +181,7 @@ def test_nothing_is_left_of_deleted_rows(step: str) -> None:
 
 
 @pytest.mark.parametrize("step", ["flat_map", "async"])
+@pytest.mark.old_defaults
 def test_results_are_retracted_from_a_topic_and_forgotten_when_final(step: str) -> None:
     app = App("shop")
     STEPS[step](SOURCES["outer"](app), Dice(0)).to("out")

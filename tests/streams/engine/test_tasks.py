@@ -20,6 +20,7 @@ class Row(msgspec.Struct):
     at: int
 
 
+@pytest.mark.old_defaults
 def test_two_streams_of_one_topic_keep_a_time_each() -> None:
     app = App("test")
     for name, timestamp in (("by-value", "at"), ("by-record", None)):

@@ -100,6 +100,7 @@ def test_a_dead_letter_never_goes_back_into_its_own_stream() -> None:
         driver._feed("in", {0: driver.read("in")})  # once: `run` would never end without the check
 
 
+@pytest.mark.old_defaults
 def test_a_record_counts_once_whatever_is_made_of_it() -> None:
     app = App("test")
     words = app.stream("in", value=str).flat_map(str.split, value=str).group_by("value")

@@ -119,6 +119,7 @@ def test_a_call_is_retried_and_then_follows_the_error_policy():
         driver_of().send("in", "hangs")
 
 
+@pytest.mark.old_defaults
 def test_commits_do_not_wait_for_a_call_and_a_restart_repeats_it(monkeypatch):
     started = threading.Event()
     cancelled = threading.Event()

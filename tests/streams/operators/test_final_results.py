@@ -62,6 +62,7 @@ def test_a_session_waits_until_no_record_can_extend_it():
     assert output(driver, 0, 15, 8, 60) == [3]
 
 
+@pytest.mark.old_defaults
 def test_a_revision_stops_the_program():
     driver = processing(*counted())
     output(driver, 1)
@@ -71,6 +72,7 @@ def test_a_revision_stops_the_program():
 
 
 @pytest.mark.parametrize("window", [tumbling(TEN), session(TEN)], ids=repr)
+@pytest.mark.old_defaults
 def test_a_revision_is_a_dead_letter_and_a_first_result_is_not(window):
     driver = processing(*counted(window, dead_letters="dead"))
     output(driver, 1)

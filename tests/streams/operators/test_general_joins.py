@@ -237,6 +237,7 @@ def stored(driver: TestDriver) -> dict[bytes, bytes]:
     return {key[1:]: value for key, value in records.items() if value is not None and key != b"checkpoint"}
 
 
+@pytest.mark.old_defaults
 def test_an_asof_join_in_event_time_has_bounded_state_and_counts_what_it_misses() -> None:
     driver = TestDriver(program(latest, idle=None))
     for second in range(200):

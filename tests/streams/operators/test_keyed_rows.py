@@ -141,6 +141,7 @@ def test_a_stream_looks_up_the_new_key():
 
 
 @pytest.mark.parametrize("key", ["ann", "user-ann"])
+@pytest.mark.old_defaults
 def test_window_results_are_looked_up_after_stateless_steps(key, caplog):
     app = App("test")
     windows = app.stream("users", value=User).group_by("name").window(tumbling(timedelta(seconds=1)))

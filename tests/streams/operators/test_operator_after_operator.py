@@ -56,6 +56,7 @@ def test_a_corrected_result_retracts_what_it_was_joined_with(kind, emit, shelves
     assert rows(driver) == ([("new", 2)] if shelves[1] else [])
 
 
+@pytest.mark.old_defaults
 def test_joined_results_are_stored_only_for_a_later_step_and_until_they_are_final():
     app = App("shop")
     counts = events(app, idle=None).group_by("item").window(tumbling(SECOND), emit="update").aggregate("t", n=count())

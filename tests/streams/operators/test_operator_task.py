@@ -79,6 +79,7 @@ def finish(driver, at):
 
 
 @pytest.mark.parametrize("seed", prove_after_first(range(3)))
+@pytest.mark.old_defaults
 def test_the_watermark_of_all_inputs_passes_through_to_a_window_across_restarts(seed):
     random_ = random.Random(seed)
     app = App("app")

@@ -51,6 +51,7 @@ def state(driver):
     return {key: value for key, value in entries.items() if value is not None and key.startswith(b"k")}
 
 
+@pytest.mark.old_defaults
 def test_rows_are_sorted_within_the_grace_period_and_later_ones_are_counted():
     driver = TestDriver(program(TOTAL, grace=SECOND, **BY_TIME), now_ms=10_000)
     for price, time in (1, 2000), (2, 1000), (4, 999), (8, 5000):
@@ -63,6 +64,7 @@ def test_rows_are_sorted_within_the_grace_period_and_later_ones_are_counted():
     ("revise_for", "corrections", "dropped"),
     [(60 * MINUTE, [(-2000, 1), (1500, 2), (2000, 3)], {}), (SECOND, [], {"expired": 1})],
 )
+@pytest.mark.old_defaults
 def test_a_row_that_idleness_released_is_corrected_while_it_is_kept(revise_for, corrections, dropped):
     driver = TestDriver(program(TOTAL, grace=SECOND, revise_for=revise_for, **BY_TIME), now_ms=10_000)
     driver.send("bids", Bid(1), at=2000)
@@ -83,6 +85,7 @@ def test_a_row_that_idleness_released_is_corrected_while_it_is_kept(revise_for, 
         ({"x": rank()}, {"order_by": "price", "window": streams.tumbling(2 * SECOND)}),
     ],
 )
+@pytest.mark.old_defaults
 def test_the_state_of_a_stream_is_bounded(columns, options):
     driver = TestDriver(program(columns, **options), now_ms=100_000)
     for number in range(60):
@@ -229,6 +232,7 @@ def test_another_order_needs_a_rebuild():
     assert table(driver) == [{"price": 2, "item": "a", "x": 1}]
 
 
+@pytest.mark.old_defaults
 def test_a_rebuild_neither_repeats_nor_loses_rows_that_are_ordered_by_time():
     def totals(span):
         return program({"x": running(streams.sum("price"), Frame(-span, 0, "range"))}, **BY_TIME)
@@ -259,6 +263,7 @@ def test_invalid_arguments_are_rejected(columns, options, message):
         program(columns, **options)
 
 
+@pytest.mark.old_defaults
 def test_the_stored_format_is_unchanged():
     driver = TestDriver(program(TOTAL, **BY_TIME), now_ms=10_000)
     driver.send("bids", Bid(1), at=1)

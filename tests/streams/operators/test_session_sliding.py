@@ -179,6 +179,7 @@ def test_a_record_between_two_closed_sessions_retracts_both():
 
 
 @pytest.mark.parametrize(("idle", "closes_at"), [(ms(5000), 10), (None, 20)])
+@pytest.mark.old_defaults
 def test_a_session_closes_at_its_end_or_without_idleness_when_it_is_final(idle, closes_at):
     driver = TestDriver(counting(session(ms(10)), source={"idle": idle})[0])
     for bid in (Bid("a", 0), Bid(None, closes_at - 1)):
@@ -190,6 +191,7 @@ def test_a_session_closes_at_its_end_or_without_idleness_when_it_is_final(idle, 
 
 @pytest.mark.parametrize("window", [session(ms(10)), sliding(ms(10))])
 @pytest.mark.parametrize("limit", [{"revise_for": ms(1000)}, {"revise_bytes": 0}])
+@pytest.mark.old_defaults
 def test_state_for_corrections_is_bounded(window, limit):
     driver = TestDriver(counting(window, **limit)[0])
     driver.send("bids", Bid("a", 5))

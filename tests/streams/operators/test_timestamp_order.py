@@ -198,6 +198,7 @@ def test_steps_that_interleave_partitions_keep_the_order_and_the_watermark(seed)
     assert sum(each.json()["n"] for each in driver.read("counts")) == len(ordered)
 
 
+@pytest.mark.old_defaults
 def test_a_record_waits_for_a_quiet_input_until_that_is_idle():
     app = App("app")
     app.stream("a", value=str).merge(app.stream("b", value=str)).to("out")

@@ -18,6 +18,7 @@ STEPS = {
 @pytest.mark.parametrize(
     ("step", "minutes", "warnings"), [("window", 60, 1), ("window", 5, 0), ("total", 60, 0), ("grace", 60, 1)]
 )
+@pytest.mark.old_defaults
 def test_a_partition_that_ends_much_earlier_is_named(step, minutes, warnings, caplog):
     app = App("test")
     STEPS[step](app.stream("views")).to("out")

@@ -59,6 +59,7 @@ def revision(record: DriverRecord) -> int:
 
 
 @pytest.mark.parametrize("seed", slow_after_first(seed_range("stream_pauses", test=3, prove=600)))
+@pytest.mark.old_defaults
 def test_windows_equal_the_batch_answer_under_any_pauses(seed: int) -> None:
     dice = random.Random(seed)
     path = ("moved", "by-key", "joined")[seed % 3]
@@ -105,6 +106,7 @@ def test_windows_equal_the_batch_answer_under_any_pauses(seed: int) -> None:
     assert dropped + Counter(driver.dropped) == Counter(late=late)
 
 
+@pytest.mark.old_defaults
 def test_an_idle_partition_holds_no_window_open_and_corrects_it_later() -> None:
     driver = TestDriver(program(), partitions=2, now_ms=NOW)
     for second in (0, 12):
@@ -119,6 +121,7 @@ def test_an_idle_partition_holds_no_window_open_and_corrects_it_later() -> None:
 
 
 @pytest.mark.parametrize("budget", [{"revise_for": timedelta(minutes=1)}, {"revise_bytes": 1500}])
+@pytest.mark.old_defaults
 def test_past_the_budget_the_oldest_window_expires(budget: Any, caplog: pytest.LogCaptureFixture) -> None:
     driver = TestDriver(program(window=budget), partitions=2, now_ms=NOW)
     for second in (0, 100):
@@ -144,6 +147,7 @@ def test_records_ahead_of_the_clock_make_none_late() -> None:
 
 
 @pytest.mark.parametrize(("now_ms", "at"), [(None, NOW + 9000 * HOUR), (NOW, NOW + HOUR // 2)])
+@pytest.mark.old_defaults
 def test_the_records_of_a_test_may_run_ahead_of_its_clock(now_ms: int | None, at: int) -> None:
     driver = TestDriver(program(), partitions=2, now_ms=now_ms)
     for time in (at, at + 60 * SECOND, at):
@@ -183,6 +187,7 @@ def test_another_group_expression_stops_with_the_reset_hint() -> None:
 
 @pytest.mark.parametrize("start", ["changelog", "snapshot"])
 @pytest.mark.parametrize("path", ["moved", "by-key", "joined"])
+@pytest.mark.old_defaults
 def test_state_of_0_2_continues(path: str, start: str, tmp_path: Path) -> None:
     """The sample holds what that version left after records at the seconds 0, 1 and 15."""
     sample = json.loads(Path(__file__).with_name("state_e7dcdba1.json").read_text())[path]

@@ -68,7 +68,10 @@ class JoinedRows(PartitionOperator):
         for frame in new:
             self._pass_on(frame)
         time = progress.combined
-        kept_from = max(time.shown if self._node.becomes_final else UNKNOWN, time.closing - self._node.history_ms)
+        kept_from = time.shown if self._node.becomes_final else UNKNOWN
+        # The input's horizon can be further behind than the history, for example while a backlog is read.
+        if not (self._node.becomes_final and self._context.clock.rules.revises):
+            kept_from = max(kept_from, time.closing - self._node.history_ms)
         if kept_from > self._kept_from:
             self._context.store.delete_range(time_key(self._kept_from), time_key(kept_from))
             self._kept_from = kept_from

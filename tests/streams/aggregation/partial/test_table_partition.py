@@ -49,6 +49,7 @@ def test_a_reduce_keeps_whole_values() -> None:
     assert driver.read("best")[-1].json() == {"shop": "x", "amount": 7}
 
 
+@pytest.mark.old_defaults
 def test_a_window_is_emitted_once_and_its_state_is_deleted() -> None:
     app = App("test")
     sales = app.stream("sales", value=Sale).group_by("shop").window(tumbling(timedelta(seconds=1)))

@@ -85,6 +85,7 @@ BOUNDS = [
 
 
 @pytest.mark.parametrize("seed", slow_after_first(seed_range("join_seeds", test=4, prove=400)))
+@pytest.mark.old_defaults
 def test_a_stream_join_equals_a_nested_loop(seed, monkeypatch):
     random_ = random.Random(seed)
     app = App("app")
@@ -196,6 +197,7 @@ def test_a_window_after_a_self_join_sees_every_result_and_only_its_fields_are_st
     assert not any(b"item 1" in (each.value or b"") for each in driver.read("app-pairs-changelog"))
 
 
+@pytest.mark.old_defaults
 def test_idleness_closes_a_row_and_its_state_is_kept_for_revise_for():
     app = App("app")
     left, right = streams(app)

@@ -71,6 +71,7 @@ def test_of_a_large_table_only_the_rows_that_are_wanted_become_objects(monkeypat
     assert builtins.sum(made) <= 1 + 2 * 8 + 2 * 5
 
 
+@pytest.mark.old_defaults
 def test_a_partition_without_records_holds_no_window_open() -> None:
     app = App("test")
     app.stream("views", value=View).group_by_key().window(tumbling(timedelta(seconds=1))).aggregate("t", n=count())
@@ -100,6 +101,7 @@ def ask(listener: RestServer, path: str) -> tuple[int, Any]:
     return answer.status, json.loads(content) if answer.headers["Content-Type"] == "application/json" else content
 
 
+@pytest.mark.old_defaults
 def test_tables_and_metrics_are_served_over_http(listener: RestServer) -> None:
     assert ask(listener, "/")[1]["tables"] == ["by-page", "all", "largest"]
     status, answer = ask(listener, "/tables/by-page?window=closed&by=n&first=1")
