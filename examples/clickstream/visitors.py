@@ -19,7 +19,7 @@ CLUSTER = {"bootstrap.servers": os.environ.get("MOLDAU_BOOTSTRAP", "localhost:90
 
 
 def last_click_ms() -> int:
-    """The time of an earlier run's last click. Clicks before it would be late."""
+    """The time of an earlier run's last click. That run has already sent the clicks before it."""
     admin = AdminClient(CLUSTER)
     partitions = admin.list_topics("views", 30).topics["views"].partitions
     found = admin.list_offsets({TopicPartition("views", each): OffsetSpec.max_timestamp() for each in partitions})

@@ -14,6 +14,6 @@ class Event(msgspec.Struct):
 
 app = App("log-counts")
 events = app.stream("log-events", value=Event)
-# Old and new files are read together, so any minute may still get lines: group by minute instead of a window.
+# Grouping by the minute shows each count at once. A window would wait until its minute has ended.
 per_minute = events.group_by("severity", minute=col("timestamp") // 60_000 * 60_000).aggregate("per-minute", n=count())
 per_minute.to("log-counts")

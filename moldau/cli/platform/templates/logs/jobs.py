@@ -16,8 +16,7 @@ class Line(msgspec.Struct):
 
 app = App("log-counts")
 lines = app.stream("logs", value=Line)
-# Group by minute instead of using a window. Once a newer file has been read, a window would drop the lines of an older
-# file as late.
+# Grouping by the minute shows each count at once. A window would wait until its minute has ended.
 per_minute = (
     lines.filter(col("severity") != "debug")
     .group_by("file", "severity", minute=col("timestamp") // 60_000 * 60_000)
