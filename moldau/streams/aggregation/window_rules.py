@@ -38,7 +38,7 @@ logger = logging.getLogger("moldau.streams")
 # Fixed size estimates that count towards `revise_bytes`. Actual sizes are not used, because adding a column would then
 # change which records expire.
 _WINDOW_BYTES = 1024
-_ROW_BYTES = 24
+ROW_BYTES = 24
 _WINDOWS_AT_ONCE = 100  # the most windows to close in one step; each takes about a millisecond
 _ROWS_AT_ONCE = 1 << 14
 
@@ -49,11 +49,12 @@ class ClosedRows(NamedTuple):
     """The progress of closing one window.
 
     `rows` is the number of results emitted. `last_group` is the group to resume after, or None if the window is
-    complete.
+    complete. `values` is the number of input values that a complete window stores beside its groups.
     """
 
     rows: int
     last_group: bytes | None = None
+    values: int = 0
 
 
 class WindowStore(Protocol):
@@ -79,6 +80,9 @@ class WindowStore(Protocol):
 
     def save_closing(self, window: int, closing: ClosedWindow | None) -> None:
         """Store the revision state of a closed window, or delete that state if `closing` is None."""
+
+    def add_waiting(self, size: int) -> None:
+        """Note that `size` more bytes of state are now kept only for revisions."""
 
     def shorten(self, time: int) -> None:
         """Report that a limit has ended the revisions of the results up to an event time."""
@@ -231,7 +235,9 @@ class WindowRules:
             rows = piece.rows + (0 if closings.cursor is None else closings.cursor.rows)
             closings.cursor = None if piece.last_group is None else ClosingCursor(window, piece.last_group, rows)
             if closings.cursor is None and ended.popleft() >= final:
-                self._keep_revisable(window, ClosedWindow(now_ms, 0, _WINDOW_BYTES + self._size(rows)))
+                size = _WINDOW_BYTES + self._size(rows) + piece.values * ROW_BYTES
+                self._keep_revisable(window, ClosedWindow(now_ms, 0, size))
+                self._store.add_waiting(size)
         return sum(max(piece.rows, 1) for piece in pieces)
 
     def _emit_early(self, before: int, now_ms: int) -> None:
@@ -257,7 +263,7 @@ class WindowRules:
 
         Hopping windows share their records, so the estimate is divided by the number of windows that overlap.
         """
-        return rows * max(1, _ROW_BYTES // (self._window.overlap if isinstance(self._window, Hopping) else 1))
+        return rows * max(1, ROW_BYTES // (self._window.overlap if isinstance(self._window, Hopping) else 1))
 
     def _ended_before(self, time: int) -> int:
         """Return the cutoff for closed windows at the stream time `time`. Windows that start before it are closed."""

@@ -84,7 +84,13 @@ class KeyedStore:
         self._map = PackedMap(budget) if packed else OrderedMap(budget, logged=logged)
         # Enables a fast path. It is true as long as no value is split over several records and no key expires.
         self._is_plain = True
+        self._budget = budget
         self.view = KeyedView(self._map)
+
+    def add_waiting(self, size: int) -> None:
+        """Note that `size` more bytes are now kept only for revisions, so that they move to disk early."""
+        if self._budget is not None:
+            self._budget.add_waiting(self._map, size)
 
     def get(self, key: bytes) -> bytes | None:
         value = self._map.get(_VALUE + key)

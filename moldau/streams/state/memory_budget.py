@@ -2,6 +2,8 @@
 
 Stores spill only between transactions and while they are restored, so the disk never holds uncommitted state. Part of
 the budget is reserved for the changes of one transaction and for RocksDB.
+
+State that only waits for revisions is rarely read, so its stores spill long before the budget is used up.
 """
 
 from __future__ import annotations
@@ -24,6 +26,7 @@ logger = logging.getLogger("moldau.streams")
 MEMORY_BYTES = 1 << 30
 _RESERVED_BYTES = 128 << 20
 _BUFFER_SHARE = 32  # The write buffers of all stores take at most this fraction of the budget.
+_WAITING_SHARE = 32  # The same for the data that only waits for revisions. Memory holds it in several times its size.
 _TRANSACTION_BYTES = 128 << 20  # the memory that the changes of one commit interval may need
 
 
@@ -57,6 +60,8 @@ class MemoryBudget:
         self._measured_bytes = 0  # the sum of these sizes
         self._changed: dict[Spillable, None] = {}  # the stores that have changed since the last commit
         self._disks: dict[Spillable, DiskStore] = {}
+        self._waiting: dict[Spillable, int] = {}  # the bytes from `add_waiting`, since each store's last spill
+        self._was_exceeded = False
         self.is_tight = limit_bytes < _TRANSACTION_BYTES  # whether a large transaction could exceed the budget
         self._failure: Exception | None = None
         self._remove: weakref.finalize | None = None  # type: ignore[type-arg]
@@ -80,6 +85,11 @@ class MemoryBudget:
         if store in self._stores:
             self._changed[store] = None
 
+    def add_waiting(self, store: Spillable, size: int) -> None:
+        """Note that `size` more bytes of a store's data are now kept only for revisions."""
+        if store in self._stores:
+            self._waiting[store] = self._waiting.get(store, 0) + size
+
     def remove(self, store: Spillable) -> None:
         """Stop tracking a store.
 
@@ -87,6 +97,7 @@ class MemoryBudget:
         """
         self._measured_bytes -= self._stores.pop(store, 0)
         self._changed.pop(store, None)
+        self._waiting.pop(store, None)
 
     def committed(self) -> None:
         """Tell the stores that have changed that their changes were committed."""
@@ -116,14 +127,23 @@ class MemoryBudget:
         """
         for gone in [store for store in self._disks if store not in self._stores]:
             self._disks.pop(gone).close()
+        while sum(self._waiting.values()) > self.limit_bytes // _WAITING_SHARE:
+            self._spill(max(self._waiting, key=self._waiting.__getitem__))
         used = self.used_bytes
-        self.is_tight = bool(self._disks) or used + _TRANSACTION_BYTES > self.limit_bytes
+        self.is_tight = self._was_exceeded or used + _TRANSACTION_BYTES > self.limit_bytes
         if used > self._room:
+            if not self._was_exceeded:
+                logger.info("state exceeds moldau.state.memory.bytes (%d)", self.limit_bytes)
+            self._was_exceeded = True
             for store in sorted(self._stores, key=lambda store: store.memory_bytes, reverse=True):
-                store.spill()
-                self._measure([store])
+                self._spill(store)
                 if self._measured_bytes <= self._room:
                     return
+
+    def _spill(self, store: Spillable) -> None:
+        store.spill()
+        self._waiting.pop(store, None)
+        self._measure([store])
 
     def open_disk(self, store: Spillable, copied: str = "") -> DiskStore:
         """Create the on-disk database of a store. It starts empty, or from the snapshot directory `copied`."""
@@ -133,7 +153,7 @@ class MemoryBudget:
             except OSError as error:
                 raise self._failed(error) from error
             self._remove = weakref.finalize(self, _remove, self._own, lock)
-            logger.info("state exceeds moldau.state.memory.bytes (%d): spilling to %s", self.limit_bytes, self._own)
+            logger.info("spilling state to %s", self._own)
         path = os.path.join(self._own, str(next(self._numbers)))
         try:
             self._disks[store] = DiskStore(path, self._failed, copied)

@@ -236,6 +236,7 @@ class SortedRows:
             self._save(number)
             if info.closed_ms:
                 del self.open_chunks[number]
+                self._store.add_waiting(info.size)
             else:
                 self.open_chunks[number] = info
 

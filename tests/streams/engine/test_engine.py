@@ -77,6 +77,7 @@ DEEDS = st.lists(st.one_of(ROWS, ROWS, ROWS, st.none(), st.sampled_from(["restar
 @pytest.mark.parametrize("by_key", [False, True])
 @settings(max_examples=examples(5), deadline=None)
 @given(deeds=DEEDS)
+@pytest.mark.old_defaults
 def test_windows_equal_a_row_by_row_model(by_key: bool, deeds: list[Any]) -> None:
     driver = TestDriver(program(by_key), partitions=PARTITIONS)
     # A partition without any record holds no window open for others, so each has one from the start.

@@ -133,4 +133,4 @@ def test_a_program_with_a_tight_budget_commits_few_records_at_a_time_and_spills(
         assert producer.flush(30) == 0
         StreamWorker(app.plan(), connection, ShutdownFlag(), once=True).run()
     assert sorted(fed_at_commits) == [0, 8, 16, 24, 32]
-    assert "spilling to" in caplog.text
+    assert "spilling state to" in caplog.text

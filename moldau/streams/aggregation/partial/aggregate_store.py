@@ -2,12 +2,15 @@
 
 The state depends only on the rows that were put and deleted, so a changelog of those rows rebuilds it. A change
 replaces a window's frame with a copy, so that queries can read the committed frames without a lock.
+
+A batch of late records can touch thousands of small windows. They are read, merged and spilled together, because each
+polars call costs as much as processing a thousand rows.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import chain
+from itertools import chain, filterfalse, groupby
 from typing import Any
 
 import numpy as np
@@ -16,7 +19,7 @@ import polars as pl
 from moldau.streams.aggregation.partial.layered_frame import LayeredFrame
 from moldau.streams.aggregation.partial.ordered_groups import group_pages
 from moldau.streams.aggregation.partial.partial_aggregates import WINDOW, Aggregator
-from moldau.streams.aggregation.partial.spilled_rows import SpilledRows, is_sortable, spilled_windows
+from moldau.streams.aggregation.partial.spilled_rows import SpilledRows, is_sortable, spilled_windows, window_entry
 from moldau.streams.columnar.columns import to_column
 from moldau.streams.columnar.frames import take_rows
 from moldau.streams.columnar.grouping import ROWS_MIN
@@ -26,6 +29,9 @@ from moldau.streams.state.row_tuples import Row
 from moldau.streams.state.size_limit import SizeLimit
 from moldau.streams.state.time_progress import UNKNOWN
 
+_TOGETHER_MIN = 8  # Fewer windows than this are handled one by one.
+_SPILLED_ROWS = 1 << 16  # Small windows are spilled in frames of about this many rows.
+
 
 class AggregateView:
     """Reads the stored partial aggregates of a table. `Aggregator.finish` turns them into results."""
@@ -34,6 +40,7 @@ class AggregateView:
         self._aggregator = aggregator
         self._empty = empty
         self._windows = windows
+        self._spilled: SpilledRows | None = None  # the rows on disk of all windows
         self.retired: dict[int, None] = {}  # hidden windows that are waiting to be deleted, oldest first
         # Caches the sorted start times of the windows, together with the `_windows` dict that they were computed from.
         self._sorted: tuple[dict[int, LayeredFrame], list[int]] | None = None
@@ -46,7 +53,7 @@ class AggregateView:
         windows = self._windows
         known = self._sorted
         if known is None or known[0] is not windows:
-            known = self._sorted = windows, sorted(window for window in windows if window not in self.retired)
+            known = self._sorted = windows, sorted(filterfalse(self.retired.__contains__, windows))
         return known[1]
 
     def layers(self, window: int) -> LayeredFrame | None:
@@ -82,8 +89,37 @@ class AggregateView:
 
     def get(self, keys: pl.DataFrame) -> pl.DataFrame:
         """Return the stored rows for the groups and windows in `keys`, which may have duplicates and other columns."""
-        frames = [layers.get(rows) for window, rows in _by_window(keys) if (layers := self._windows.get(window))]
-        return pl.concat([self._empty, *frames])
+        flat, together, others = self._divided(keys)
+        frames = [layers.get(rows) for window, rows in _by_window(others) if (layers := self._windows.get(window))]
+        return pl.concat([self._empty, *frames, *self._get_flat(flat, together)])
+
+    def _divided(self, rows: pl.DataFrame) -> tuple[list[int], pl.DataFrame, pl.DataFrame]:
+        """Return the stored windows of `rows` that are best handled together, their rows, and the other rows."""
+        column = rows[WINDOW]
+        windows = [] if column.min() == column.max() else column.unique().sort().to_list()
+        flat = [window for window in windows if (layers := self._windows.get(window)) and layers.is_flat]
+        if len(flat) < _TOGETHER_MIN:
+            return [], self._empty, rows
+        is_flat = column.is_in(flat)
+        return flat, rows.filter(is_flat), rows.filter(~is_flat)
+
+    def _get_flat(self, windows: Sequence[int], keys: pl.DataFrame) -> Iterator[pl.DataFrame]:
+        """Yield the stored rows for `keys`. `windows` are their windows, as `_divided` returns them."""
+        if not windows:
+            return
+        names = self._aggregator.keys
+        found = self._in_memory(windows).join(keys, on=names, how="semi", nulls_equal=True)
+        yield found
+        # Other windows must not be looked up on disk, which can still have the rows of a removed window.
+        if self._spilled is not None and (spilled := list(filter(self.is_spilled, windows))):
+            missing = keys.filter(keys[WINDOW].is_in(spilled)).join(found, on=names, how="anti", nulls_equal=True)
+            if (stored := self._spilled.get(missing)) is not None:
+                yield stored
+
+    def _in_memory(self, windows: Iterable[int]) -> pl.DataFrame:
+        """Return the rows that flat windows have in memory."""
+        frames = (self._windows[window].in_memory() for window in windows)
+        return pl.concat([self._empty, *(frame for frame in frames if frame.height)], rechunk=True)
 
     def find(self, window: int, group: Sequence[Any]) -> pl.DataFrame:
         """Return a group's row in a window, or an empty frame. Raise ValueError if `group` has the wrong length."""
@@ -150,7 +186,9 @@ class AggregateStore(AggregateView):
         self._budget = budget
         self._is_changed = False  # whether the store has changed since the last commit
         self._disk: DiskStore | None = None
-        self._dropped: list[SpilledRows] = []  # rows of removed windows that still have to be deleted from disk
+        self._dropped: set[int] = set()  # the removed windows that still have to be deleted from disk
+        self._unpublished: set[int] = set()  # the windows that have changed since `view` was updated
+        self._sizes: dict[int, int] = {}  # the windows' shares of `memory_bytes`
         if budget is not None:
             budget.add(self)
 
@@ -166,6 +204,9 @@ class AggregateStore(AggregateView):
             if is_later.any():
                 begun.append(take_rows(parts, np.flatnonzero(is_later)))
                 parts = take_rows(parts, np.flatnonzero(~is_later))
+        flat, together, parts = self._divided(parts)
+        if flat:
+            changed.append(self._aggregator.merge([self._empty, *self._get_flat(flat, together), together]))
         for window, rows in _by_window(parts):
             if window in self._windows:
                 updated[window] = self._windows[window].copy()
@@ -180,14 +221,34 @@ class AggregateStore(AggregateView):
                 self._aggregator.check_size(rows, limit)
         if begun:
             self.put(changed[-1])
+        if flat:
+            self.put(changed[0])
         self._windows.update(updated)
+        self._unpublished.update(updated)
         self._set_changed(True)
         return changed[0] if len(changed) == 1 else pl.concat([self._empty, *changed])
 
     def put(self, rows: pl.DataFrame) -> None:
         """Add rows with distinct keys, or replace those with the same keys."""
+        flat, together, rows = self._divided(rows)
+        if flat:
+            kept = self._in_memory(flat).join(together, on=self._aggregator.keys, how="anti", nulls_equal=True)
+            for window, part in _by_window(pl.concat([kept, together])):
+                self._replace(window, self._windows[window].spilled).put(part)
         for window, part in _by_window(rows):
             self._changing(window).put(part)
+
+    def _replace(self, window: int, spilled: SpilledRows | None) -> LayeredFrame:
+        """Give a stored window a new frame without rows in memory, and return it."""
+        layers = self._windows[window] = LayeredFrame(self._empty, self._aggregator.keys, spilled)
+        self._unpublished.add(window)
+        self._set_changed(True)
+        return layers
+
+    def add_waiting(self, size: int) -> None:
+        """Note that `size` more bytes are now kept only for revisions, so that they move to disk early."""
+        if self._budget is not None:
+            self._budget.add_waiting(self, size)
 
     def put_tuples(self, rows: Iterable[Row]) -> None:
         """Add or replace a few rows without polars queries."""
@@ -211,6 +272,7 @@ class AggregateStore(AggregateView):
         """Hide a window from `windows` and from queries. Snapshots keep it until it is removed."""
         self._sorted = None
         self.retired[window] = None
+        self._unpublished.add(window)
         self._set_changed(True)
 
     def _changing(self, window: int) -> LayeredFrame:
@@ -219,6 +281,7 @@ class AggregateStore(AggregateView):
         if known is None:
             self._sorted = None
         self._windows[window] = known.copy() if known else LayeredFrame(self._empty, self._aggregator.keys)
+        self._unpublished.add(window)
         self._set_changed(True)
         return self._windows[window]
 
@@ -226,9 +289,10 @@ class AggregateStore(AggregateView):
         self.retired.pop(window, None)
         layers = self._windows.pop(window)
         self._sorted = None
+        self._unpublished.add(window)
         self._set_changed(True)
         if layers.spilled is not None:
-            self._dropped.append(layers.spilled)
+            self._dropped.add(window)
 
     # Restoring, committing and spilling.
 
@@ -243,16 +307,18 @@ class AggregateStore(AggregateView):
 
     def restore_spilled(self, directory: str) -> None:
         """Restore the windows from the on-disk database of a snapshot."""
-        disk = self._open_disk(directory)
+        disk, spilled = self._open_disk(directory)
         for window in spilled_windows(disk):
-            self._changing(window).spilled = SpilledRows(disk, self._aggregator, window)
+            self._changing(window).spilled = spilled.of(window)
         self._publish()
 
     def committed(self) -> None:
         """Make the changes of the transaction that has just committed visible to queries."""
         if self._is_changed:
+            changed = [self._windows[window] for window in self._unpublished if window in self._windows]
             self._publish()
-            self.prepare_queries()
+            for layers in changed:
+                layers.prepare_queries()
 
     def prepare_queries(self) -> None:
         """Build the indexes of large frames now, so that the first query does not have to."""
@@ -268,26 +334,55 @@ class AggregateStore(AggregateView):
     def _publish(self) -> None:
         """Make the current state visible to queries, and update the memory usage."""
         self._set_changed(False)
-        visible = {window: layers for window, layers in self._windows.items() if window not in self.retired}
+        visible = self.view._windows.copy()
+        for window in self._unpublished:
+            layers = self._windows.get(window)
+            self.memory_bytes -= self._sizes.pop(window, 0)
+            if layers is not None and (size := layers.memory_bytes()):
+                self._sizes[window] = size
+                self.memory_bytes += size
+            if layers is None or window in self.retired:
+                visible.pop(window, None)
+            else:
+                visible[window] = layers
+        self._unpublished.clear()
         self.view._windows = visible
         self.view._sorted = None
-        self.memory_bytes = sum(map(LayeredFrame.memory_bytes, self._windows.values()))
 
     def spill(self) -> None:
         """Move all rows from memory to disk. Do nothing while there are uncommitted changes."""
         if self._is_changed or not (self.memory_bytes or self._dropped):
             return
-        disk = self._open_disk()
-        while self._dropped:
-            self._dropped.pop().drop()
-        loaded = [(window, layers) for window, layers in sorted(self._windows.items()) if layers.memory_bytes()]
-        targets = [layers.spilled or SpilledRows(disk, self._aggregator, window) for window, layers in loaded]
-        rows = (target.entries(layers.in_memory()) for target, (_, layers) in zip(targets, loaded, strict=True))
-        if targets:
-            disk.write(chain(chain.from_iterable(rows), (target.window_entry() for target in targets)))
-        for target, (window, _) in zip(targets, loaded, strict=True):
-            self._windows[window] = LayeredFrame(self._empty, self._aggregator.keys, target)
+        disk, spilled = self._open_disk()
+        if self._dropped:
+            on_disk = sorted(self._dropped.union(filter(self.is_spilled, self._windows)))
+            for is_dropped, run in groupby(on_disk, self._dropped.__contains__):
+                if is_dropped:  # Delete adjacent windows together, because each deleted range slows down reads.
+                    windows = list(run)
+                    spilled.drop(windows[0], windows[-1])
+            self._dropped.clear()
+        if loaded := sorted(self._sizes):
+            disk.write(chain(chain.from_iterable(self._entries(loaded, spilled)), map(window_entry, loaded)))
+        for window in loaded:
+            self._replace(window, self._windows[window].spilled or spilled.of(window))
         self._publish()
+
+    def _entries(self, windows: Sequence[int], spilled: SpilledRows) -> Iterator[Iterable[tuple[bytes, bytes | None]]]:
+        """Yield the disk entries for the rows in memory of the sorted `windows`, in key order."""
+        flat: list[int] = []
+        rows = 0
+        for window in windows:
+            layers = self._windows[window]
+            if flat and (rows >= _SPILLED_ROWS or not layers.is_flat):
+                yield spilled.entries(self._in_memory(flat))
+                flat = []
+                rows = 0
+            if layers.is_flat:
+                flat.append(window)
+                rows += layers.memory_rows()
+            else:
+                yield spilled.of(window).entries(layers.in_memory())
+        yield spilled.entries(self._in_memory(flat))
 
     def contents(self) -> tuple[Callable[[], Iterable[pl.DataFrame]], DiskStore | None]:
         """Return the state for a snapshot, directly after a commit.
@@ -307,11 +402,12 @@ class AggregateStore(AggregateView):
         if self._budget is not None:
             self._budget.remove(self)
 
-    def _open_disk(self, copied: str = "") -> DiskStore:
-        if self._disk is None:
+    def _open_disk(self, copied: str = "") -> tuple[DiskStore, SpilledRows]:
+        if self._disk is None or self._spilled is None:
             assert self._budget is not None
             self._disk = self._budget.open_disk(self, copied)
-        return self._disk
+            self._spilled = self.view._spilled = SpilledRows(self._disk, self._aggregator)
+        return self._disk, self._spilled
 
 
 def _less(bound: pl.DataFrame) -> pl.Expr:
@@ -326,6 +422,9 @@ def _less(bound: pl.DataFrame) -> pl.Expr:
 
 def _by_window(rows: pl.DataFrame) -> list[tuple[int, pl.DataFrame]]:
     windows = rows[WINDOW]
-    if rows.height and windows.min() == windows.max():
+    if not rows.height:
+        return []
+    if windows.min() == windows.max():
         return [(int(windows[0]), rows)]
-    return [(int(part[WINDOW][0]), part) for part in rows.partition_by(WINDOW)]  # `as_dict=True` would be much slower.
+    parts = rows.partition_by(WINDOW)  # `as_dict=True` would be much slower.
+    return list(zip(windows.unique(maintain_order=True).to_list(), parts, strict=True))

@@ -236,6 +236,8 @@ class LayeredFrame:
 
     def in_memory(self) -> pl.DataFrame:
         """Return the rows that are held in memory, including deletion markers."""
+        if not self._older:
+            return self._recent
         return reduce(lambda newer, older: _replaced(older, newer, self._keys), self._frames())
 
     def all(self) -> pl.DataFrame:
@@ -274,6 +276,11 @@ class LayeredFrame:
     def _frames(self) -> list[pl.DataFrame]:
         """Return the frames of all layers in memory, newest first."""
         return [self._recent, *(layer.rows for layer in reversed(self._older))]
+
+    @property
+    def is_flat(self) -> bool:
+        """Whether the rows in memory are a single small frame without deletion markers."""
+        return not self._older and DELETED not in self._base.rows.columns
 
     def is_empty(self) -> bool:
         deleted = [frame[DELETED].count() if DELETED in frame.columns else 0 for frame in self._frames()]

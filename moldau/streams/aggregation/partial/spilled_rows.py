@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Iterator, Sequence
+from copy import copy
 from itertools import islice
 from typing import Any
 
@@ -17,7 +18,7 @@ import polars as pl
 
 from moldau.streams.aggregation.elements import sort_keys, with_nans_last
 from moldau.streams.aggregation.partial.internal_formats import ChangelogFormat
-from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
+from moldau.streams.aggregation.partial.partial_aggregates import WINDOW, Aggregator
 from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, time_key
 
@@ -34,15 +35,21 @@ _LENGTH = struct.Struct(">I")
 
 
 class SpilledRows:
-    """Reads and encodes the on-disk rows of one window."""
+    """Reads and encodes the on-disk rows of all windows. `of` narrows it to one, which `slices` and `pages` need."""
 
-    def __init__(self, disk: DiskStore, aggregator: Aggregator, window: int) -> None:
+    def __init__(self, disk: DiskStore, aggregator: Aggregator) -> None:
         self._disk = disk
         self._aggregator = aggregator
         self._format = ChangelogFormat(aggregator)
-        self._window = time_key(window)
-        self._prefix = _ROW + self._window
-        self._end = prefix_end(self._prefix) or _END
+        self._prefix = _ROW
+        self._end = _END
+
+    def of(self, window: int) -> SpilledRows:
+        """Return the rows of one window."""
+        rows = copy(self)
+        rows._prefix = _ROW + time_key(window)
+        rows._end = prefix_end(rows._prefix) or _END
+        return rows
 
     def get(self, by: pl.DataFrame) -> pl.DataFrame | None:
         """Return the rows of the groups in `by`, or None if none is stored."""
@@ -86,16 +93,17 @@ class SpilledRows:
             for key, is_deleted, (group, value) in zip(keys[places].to_list(), deleted, records, strict=True):
                 yield key, None if is_deleted else _LENGTH.pack(len(group)) + group + value
 
-    def window_entry(self) -> tuple[bytes, bytes]:
-        """Return the disk entry that records that this window has spilled rows."""
-        return _WINDOW + self._window, b"0"
-
-    def drop(self) -> None:
-        self._disk.delete_range(self._prefix, self._end)
-        self._disk.delete_range(_WINDOW + self._window, _WINDOW + self._window + b"\0")
+    def drop(self, first: int, last: int) -> None:
+        """Delete the windows from `first` to `last`, including both."""
+        for prefix in _ROW, _WINDOW:
+            self._disk.delete_range(prefix + time_key(first), prefix_end(prefix + time_key(last)) or _END)
 
     def _keys(self, rows: pl.DataFrame) -> list[bytes]:
-        return group_order(rows, self._aggregator, self._prefix)
+        if self._prefix != _ROW:
+            return group_order(rows, self._aggregator, self._prefix)
+        windows = rows[WINDOW].to_list()
+        prefixes = {window: _ROW + time_key(window) for window in set(windows)}
+        return list(map(bytes.__add__, map(prefixes.__getitem__, windows), group_order(rows, self._aggregator)))
 
     def _decoded(self, values: Iterable[bytes]) -> pl.DataFrame:
         split = ((value, 4 + _LENGTH.unpack_from(value)[0]) for value in values)
@@ -110,6 +118,11 @@ def group_order(rows: pl.DataFrame, aggregator: Aggregator, prefix: bytes = b"")
         if name in rows.columns:
             keys = list(map(bytes.__add__, keys, sortable(rows[name])))
     return keys
+
+
+def window_entry(window: int) -> tuple[bytes, bytes]:
+    """Return the disk entry that records that a window has spilled rows."""
+    return _WINDOW + time_key(window), b"0"
 
 
 def spilled_windows(disk: DiskStore) -> list[int]:

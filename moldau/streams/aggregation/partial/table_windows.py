@@ -134,21 +134,28 @@ class TableWindows:
         emitting = []
         if revisable or self._group.early_ms == 0:
             emitting = sorted(filter(self.rules.emits_changes, self._view.windows_of(parts[WINDOW])))
-        # Emit each revision of a closed window separately, because it has its own headers. Adjacent open windows are
-        # emitted together.
-        runs = [list(run) for _, run in groupby(emitting, lambda window: window if window in revisable else None)]
-        needs_old = self._rows.emits_old_values
-        olds = [self._touched(parts, run) if needs_old or run[0] in revisable else None for run in runs]
+        with_old = emitting if self._rows.emits_old_values else list(filter(revisable.__contains__, emitting))
+        old = self._touched(parts, with_old) if with_old else None
         changed = self._rows.merge(parts)
-        for run, old in zip(runs, olds, strict=True):
-            if (rows := self._touched(changed, run)).height:
-                added = (
-                    rows if old is None else rows.join(old, on=self._rows.aggregator.keys, how="anti", nulls_equal=True)
-                )
-                self._rows.emit(old, rows, self.rules.changed(run[0], added.height))
+        if emitting:
+            self._emit_changes(old, self._touched(changed, emitting))
         if self._group.early_ms:
             self._changed.add(changed)
         return changed
+
+    def _emit_changes(self, old: pl.DataFrame | None, rows: pl.DataFrame) -> None:
+        """Emit the changed rows of windows, in the order of the windows. Those with equal headers go together."""
+        counts = _row_counts(rows)
+        added = counts
+        if old is not None:
+            added = _row_counts(rows.join(old, on=self._rows.aggregator.keys, how="anti", nulls_equal=True))
+        if len(counts) > 1:
+            rows = rows.sort(WINDOW, maintain_order=True)
+        at = 0
+        for headers, run in groupby(counts, lambda window: self.rules.changed(window, added.get(window, 0))):
+            height = sum(map(counts.__getitem__, run))
+            self._rows.emit(old, rows.slice(at, height), headers)
+            at += height
 
     def _touched(self, keys: pl.DataFrame, starts: Sequence[int]) -> pl.DataFrame:
         """Return the window rows that are affected by the (group, time slice) pairs in `keys`.
@@ -218,6 +225,9 @@ class TableWindows:
 
     def save_closing(self, window: int, closing: ClosedWindow | None) -> None:
         self._log.save_closing(window, closing)
+
+    def add_waiting(self, size: int) -> None:
+        self._store.add_waiting(size)
 
     def shorten(self, time: int) -> None:
         self._rows.shorten(time)

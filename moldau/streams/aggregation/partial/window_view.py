@@ -27,6 +27,7 @@ from moldau.streams.state.closed_windows import ClosedWindows
 from moldau.streams.state.time_progress import FUTURE, UNKNOWN
 
 _ROWS_AT_ONCE = 1 << 18
+_START = "\0start"  # the start of a window, beside the id of one of its panes
 
 
 class WindowView:
@@ -199,19 +200,16 @@ class HoppingView(WindowView):
         A window consists of time slices, called panes. `keys` holds (group, pane) pairs. A group is affected if `keys`
         pairs it with a pane of the window. The result has a row for each of the group's panes in the window.
         """
-        group = self._aggregator.group
-        frames = [self._empty]
-        first, last = pane_bounds(self._window, keys[WINDOW].to_numpy())
-        groups = keys.select(group).unique()
-        loaded: dict[int, pl.DataFrame] = {}
-        for start in starts:
-            panes = self.panes(start)
-            for pane in set(panes).difference(loaded):
-                loaded[pane] = self._store.get(groups.with_columns(pl.lit(pane, pl.Int64).alias(WINDOW)))
-            affected = keys.filter(pl.Series((first <= start) & (start <= last)))
-            rows = self._as(start, [loaded[pane] for pane in panes])
-            frames.append(rows.join(affected, on=group, how="semi", nulls_equal=True, maintain_order="left"))
-        return pl.concat(frames)
+        names = self._aggregator.keys
+        pairs = [(start, pane) for start in starts for pane in self.panes(start)]
+        parts = pl.DataFrame(pairs, {_START: pl.Int64, WINDOW: pl.Int64}, orient="row")
+        changed = [(start, pane) for pane in keys[WINDOW].unique() for start in pane_windows(self._window, pane)]
+        windows = pl.DataFrame(changed, parts.schema, orient="row")
+        affected = keys.select(names).join(windows, on=WINDOW, maintain_order="left").drop(WINDOW)
+        wanted = parts.join(affected.unique(maintain_order=True), on=_START, maintain_order="left_right")
+        stored = self._store.get(wanted.select(names).unique())
+        rows = wanted.join(stored, on=names, nulls_equal=True, maintain_order="left")
+        return rows.with_columns(pl.col(_START).alias(WINDOW)).select(self._empty.columns)
 
     def windows_of(self, panes: pl.Series) -> set[int]:
         """Return the starts of the retained windows that the given panes belong to."""

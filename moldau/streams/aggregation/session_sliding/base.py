@@ -264,6 +264,7 @@ class DynamicWindows(Operator[State]):
             if latest > passed:
                 size = sum(size for end, size in closed if end > passed)
                 state.retention.add(now_ms, latest, size, self._group.timing)
+                state.context.store.add_waiting(size)
         self._flush_if_large(state)
         return len(keys)
 

@@ -50,11 +50,11 @@ class RankFilter:
         is_final = frame[STREAM_TIME] < progress.shown
         with suppress(pl.exceptions.PolarsError):  # Ignore errors here. The operator will report the failing row.
             if is_final.all():
-                return self._ranked(frame)
-            return pl.concat([self._ranked(frame.filter(is_final)), frame.filter(~is_final)])
+                return self.ranked(frame)
+            return pl.concat([self.ranked(frame.filter(is_final)), frame.filter(~is_final)])
         return frame
 
-    def _ranked(self, frame: pl.DataFrame) -> pl.DataFrame:
+    def ranked(self, frame: pl.DataFrame) -> pl.DataFrame:
         """Return the best-ranked rows of each group and time."""
         lead = None if self._lead is None else frame.get_column(self._lead, default=None)
         if lead is not None and lead.dtype == pl.Int64 and not lead.null_count():

@@ -16,6 +16,7 @@ import polars as pl
 
 from moldau.streams.aggregation.elements import SIGN, GroupedRows
 from moldau.streams.aggregation.partial.window_assignment import assign_panes, pane_start, pane_windows
+from moldau.streams.aggregation.stored.outranked_rows import rows_to_rank
 from moldau.streams.aggregation.stored.ranked_rows import RankFilter, rank_filter_of
 from moldau.streams.aggregation.stored.readers import feeds_only_topics
 from moldau.streams.aggregation.stored.stored_groups import (
@@ -49,7 +50,7 @@ from moldau.streams.columnar.kernel_loading import load_kernels
 from moldau.streams.dsl.aggregate_kinds import Algorithm
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.topology import TOTAL
-from moldau.streams.dsl.windows import Hopping
+from moldau.streams.dsl.windows import Calendar, Hopping, Tumbling
 from moldau.streams.execution.changes import RowChanges
 from moldau.streams.execution.error_handling import EXPIRED, LATE, RECORD_ERRORS, reported_row
 from moldau.streams.execution.input_rows import Sender
@@ -106,6 +107,9 @@ class StoredAggregation(PartitionOperator, QueryableOperator):
         self._windows: StoredWindows | None = None
         if what.group.window is not None:
             self._windows = StoredWindows(what, context, self._groups, self._results, self._fail_group)
+        # Rows that were set aside are also taken back if the program has stopped revising since.
+        self._may_have_outranked = node.becomes_final and isinstance(what.group.window, Tumbling | Calendar)
+        self._ranks = rank_filter_of(node) if what.group.timing.rules.revises else None
         self._needs_initial_row = what.group.has_initial_row
         self._now_ms = 0
         self._is_idle = False
@@ -213,6 +217,8 @@ class StoredAggregation(PartitionOperator, QueryableOperator):
             frame = frame.with_columns(pl.lit(times.shown, pl.Int64).alias(STREAM_TIME))
         if self._windows is not None:
             frame = self._in_windows(frame, self._windows.rules)
+        if self._may_have_outranked:
+            frame = rows_to_rank(frame, self._context.store, self._ranks)
         if frame.height:
             if self._group.emits_each:
                 frame = frame.with_columns(_record_numbers(frame))

@@ -327,6 +327,11 @@ class StoredGroups:
         for key, stored in self._store.range(_GROUP + group_id(window, start), _GROUP + after):
             yield key[1:], self.result(key[1:], self._decode(stored), failed)
 
+    def count_values(self, window: int, most: int) -> int:
+        """Return the number of values that the aggregates of a window store, up to `most`."""
+        prefix = _MEMBER + time_key(window)
+        return sum(1 for _ in islice(self._store.range(prefix, prefix_end(prefix)), most)) if self._has_entries else 0
+
     def expire(self, now_ms: int, watermark: int, renewed_ms: int) -> list[tuple[bytes, Any]]:
         """Delete the groups whose time to live has passed, and return their last results.
 

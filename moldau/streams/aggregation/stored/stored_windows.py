@@ -22,8 +22,9 @@ from typing import NamedTuple
 import msgspec
 
 from moldau.streams.aggregation.partial.result_headers import EARLY
+from moldau.streams.aggregation.stored.outranked_rows import OUTRANKED, outranked_count
 from moldau.streams.aggregation.stored.stored_groups import OnFailure, StoredGroups, key_of_group, window_prefixes
-from moldau.streams.aggregation.window_rules import ClosedRows, WindowRules
+from moldau.streams.aggregation.window_rules import ROW_BYTES, ClosedRows, WindowRules
 from moldau.streams.dsl.topology import AggregationNode
 from moldau.streams.execution.changes import RowChanges
 from moldau.streams.execution.operator import OperatorContext
@@ -140,7 +141,15 @@ class StoredWindows:
                 self._store.delete(_CHANGED + group)
             if (rows := rows + 1) == most_rows:
                 return ClosedRows(rows, group)
-        return ClosedRows(rows)
+        return ClosedRows(rows, values=self._stored_values(window))
+
+    def _stored_values(self, window: int) -> int:
+        """Return the number of input values that a window stores, as far as they count towards `revise_bytes`."""
+        timing = self._group.timing
+        if not timing.rules.revises:
+            return 0
+        values = self._groups.count_values(window, timing.revise_bytes // ROW_BYTES + 1)
+        return values + outranked_count(self._store, window)
 
     def emit_early(self, starts: Sequence[int], *, every_group: bool) -> None:
         """Emit early results of the given open windows, for the changed groups or for every group."""
@@ -155,6 +164,9 @@ class StoredWindows:
 
     def save_closing(self, window: int, closing: ClosedWindow | None) -> None:
         self._store.put_or_delete(_CLOSED + time_key(window), None if closing is None else _encode(closing))
+
+    def add_waiting(self, size: int) -> None:
+        self._store.add_waiting(size)
 
     def shorten(self, time: int) -> None:
         self._context.shorten(time)
@@ -174,7 +186,7 @@ class StoredWindows:
         count = 0
         for marker, _ in self._store.range(_RETIRED, prefix_end(_RETIRED)):
             window = marker[1:]
-            prefixes = [_CHANGED + window, *window_prefixes(window), _OPEN + window, marker]  # in ascending order
+            prefixes = sorted([_CHANGED + window, *window_prefixes(window), OUTRANKED + window, _OPEN + window, marker])
             start = self._deleted if self._deleted[1:9] == window else b""
             for prefix in (prefix for prefix in prefixes if prefix >= start[:9]):
                 for key, _ in islice(self._store.range(max(prefix, start), prefix_end(prefix)), most_rows - count):

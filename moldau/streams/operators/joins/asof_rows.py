@@ -206,6 +206,7 @@ class AsofRows(PartitionState):
                 self._store.put(_EMITTED + entry[_ID], _encode(row))
                 self._store.put(_FINAL + entry[1:], b"")
                 self._state.revisable_bytes += len(row.value)
+                self._store.add_waiting(len(row.value))
         return len(due)
 
     def _finalize(self, final: int, most: int) -> int:

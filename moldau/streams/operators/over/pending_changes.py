@@ -139,7 +139,9 @@ class PendingChanges(PartitionState):
         earlier = [_decode_applied(stored).size if stored else 0 for stored in self.store.get_many(list(applied))]
         totals = (entry._replace(size=entry.size + size) for entry, size in zip(applied.values(), earlier, strict=True))
         self.store.put_many(list(applied), list(map(_encode, totals)))
-        self._count_bytes(sum(entry.size for entry in applied.values()))
+        added = sum(entry.size for entry in applied.values())
+        self._count_bytes(added)
+        self.store.add_waiting(added)
 
     def _count_bytes(self, added: int) -> None:
         self._applied_bytes += added
