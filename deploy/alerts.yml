@@ -346,7 +346,7 @@ groups:
           summary: "PostgreSQL keeps more than 1 GB of its log for {{ $labels.connector }}: {{ $value | humanize }} bytes"
           action: "Its disk fills until the connector catches up. Resume or fix the connector, or drop its slot: see docs/connect/capture.md."
       - alert: MoldauStreamsDropsRecords
-        expr: increase(moldau_streams_dropped_records{reason!~"unmatched|duplicate"}[15m]) > 0
+        expr: increase(moldau_streams_dropped_records{reason!~"unmatched|duplicate|retracted"}[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.program }} drops records: {{ $labels.reason }}"

@@ -1,7 +1,7 @@
 """Warns after a run with `--once` if one partition has kept windows open.
 
 With `--once`, a partition with records never becomes idle. So a partition that has only old records holds back the
-windows of all other partitions.
+steps that await quiet partitions: timers, and with `moldau.await.quiet.partitions` also all windows.
 """
 
 from __future__ import annotations

@@ -8,6 +8,8 @@ from collections.abc import Mapping, Sequence
 from itertools import zip_longest
 from typing import Any, NamedTuple
 
+import msgspec
+
 Place = tuple[str, int]
 StoredRecord = tuple[bytes | None, bytes | None, int, int, Any]  # key, value, timestamp, partition and headers
 Outcome = dict[tuple[Any, ...], list[Any]]  # the first part of a key says what kind of fact its list holds
@@ -69,7 +71,15 @@ def _state(topic: str, records: Sequence[StoredRecord]) -> Outcome:
     if _CHUNKED_STATE.search(topic):
         return {}
     entries = {(partition, key): value for key, value, _, partition, _ in records if not key.startswith(_SKIPPED_KEYS)}
-    return {("state", topic, *place): [value] for place, value in entries.items() if value is not None}
+    stored = {place: _reference_part(topic, place[1], value) for place, value in entries.items() if value is not None}
+    return {("state", topic, *place): [value] for place, value in stored.items()}
+
+
+def _reference_part(topic: str, key: bytes, value: bytes) -> bytes:
+    """Return an entry without the field that the reference lacks: the newest timestamp of a processor's key."""
+    if "-processor_" in topic and key.startswith(b"ks"):
+        return msgspec.msgpack.encode(msgspec.msgpack.decode(value)[:7])
+    return value
 
 
 def differences(expected: Outcome, actual: Outcome) -> list[str]:

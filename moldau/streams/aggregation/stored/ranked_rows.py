@@ -49,6 +49,8 @@ class RankFilter:
             return frame
         is_final = frame[STREAM_TIME] < progress.shown
         with suppress(pl.exceptions.PolarsError):  # Ignore errors here. The operator will report the failing row.
+            if not is_final.any():
+                return frame
             if is_final.all():
                 return self.ranked(frame)
             return pl.concat([self.ranked(frame.filter(is_final)), frame.filter(~is_final)])
