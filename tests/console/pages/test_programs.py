@@ -21,8 +21,9 @@ from moldau.cli.main import run
 from moldau.client.admin.metadata import ClusterState
 from moldau.client.model import PartitionInfo, TopicDescription
 from moldau.client.pipeline.builder import LogExtents, PipelineSample, build_graph
+from moldau.client.pipeline.model import RecordPosition
 from moldau.client.pipeline.parts import PartAddress, PartStatus
-from moldau.client.pipeline.reports import ProjectionReport, TableReport, TopologyStep
+from moldau.client.pipeline.reports import MissedRecords, ProjectionReport, TableReport, TopologyStep
 from moldau.console.auth.cache import CachedValue
 from moldau.console.monitoring.pipeline import PipelineView
 from moldau.console.monitoring.program_tables import masked_row
@@ -30,6 +31,7 @@ from moldau.console.pages.programs import StepChain, chains
 from moldau.console.site import ConsoleOptions
 from moldau.eventstore import Store
 from moldau.serialization import masking
+from moldau.streams.execution.recent_drops import RecentDrops
 from moldau.streams.runtime.status import _table
 from tests.client.pipeline.local_program import running_here
 from tests.support.apps.accounts import EVENTS, Deposited
@@ -148,6 +150,12 @@ def test_the_topology_shows_each_steps_share_of_the_time(alice: Web) -> None:
     shares = re.findall(r"(\d+) % of the time", alice.get("/programs/show?program=sales").text)
     assert len(shares) > 3
     assert sum(map(int, shares)) == pytest.approx(100, abs=len(shares) / 2)
+
+
+def test_a_step_shows_the_records_that_it_has_missed(alice: Web, monkeypatch: pytest.MonkeyPatch) -> None:
+    missed = {"by-city": [MissedRecords("late", 1200, "raise <revise_for>", RecordPosition("orders", 0, 1))]}
+    monkeypatch.setattr(RecentDrops, "missed_by", lambda _, step: missed.get(step, []))
+    wait_until(lambda: "1,200 late raise <revise_for>. Example:" in alice.get("/programs/show?program=sales").text)
 
 
 def test_rows_are_sorted_looked_up_and_readable(alice: Web) -> None:

@@ -134,3 +134,16 @@ def test_a_program_with_a_tight_budget_commits_few_records_at_a_time_and_spills(
         StreamWorker(app.plan(), connection, ShutdownFlag(), once=True).run()
     assert sorted(fed_at_commits) == [0, 8, 16, 24, 32]
     assert "spilling state to" in caplog.text
+
+
+def test_stores_that_wait_for_revisions_spill_early_without_making_transactions_small(tmp_path: Path) -> None:
+    budget = MemoryBudget(1024 * MIB, str(tmp_path))
+    stores = [Store(100 * MIB) for _ in range(3)]
+    for store, waiting_mib in zip(stores, [0, 12, 20], strict=True):
+        budget.add(store)
+        budget.add_waiting(store, waiting_mib * MIB)
+    budget.enforce()
+    assert budget.used_bytes == 300 * MIB
+    budget.add_waiting(stores[1], 1)
+    budget.enforce()
+    assert ([store.memory_bytes // MIB for store in stores], budget.is_tight) == ([100, 100, 0], False)
