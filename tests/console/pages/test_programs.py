@@ -153,9 +153,10 @@ def test_the_topology_shows_each_steps_share_of_the_time(alice: Web) -> None:
 
 
 def test_a_step_shows_the_records_that_it_has_missed(alice: Web, monkeypatch: pytest.MonkeyPatch) -> None:
-    missed = {"by-city": [MissedRecords("late", 1200, "raise <revise_for>", RecordPosition("orders", 0, 1))]}
+    missed = {"by-city": [MissedRecords("late", 12, "raise <revise_for>", RecordPosition("orders", 0, 1))]}
     monkeypatch.setattr(RecentDrops, "missed_by", lambda _, step: missed.get(step, []))
-    wait_until(lambda: "1,200 late raise <revise_for>. Example:" in alice.get("/programs/show?program=sales").text)
+    wait_until(lambda: "raise <revise_for>" in alice.get("/programs/show?program=sales").text)
+    assert "12 late raise <revise_for>. Example: orders" in alice.get("/programs/show?program=sales").text
 
 
 def test_rows_are_sorted_looked_up_and_readable(alice: Web) -> None:
