@@ -144,6 +144,9 @@ class WorkerSession:
         # When the next commit is due: with records, at a cut, and without records.
         self._due_s = self._cut_due_s = self._quiet_until_s = time.monotonic()
         self._feeding_s = self._commit_interval_s  # how long a lagging worker feeds records before it commits
+        # Records reach a lookup through a topic. If quiet partitions are not awaited, a second commit follows at once.
+        self._detours = () if options.awaits_quiet else worker.plan.joining_topics.difference(worker.plan.sources)
+        self._awaits_detour = False  # whether the next commit is such a second one
         self._is_busy = False  # whether the last commit had work, or left some
         # The engine's counters at the last commit. Uncommitted records are excluded, because the next session counts
         # them again.
@@ -207,7 +210,7 @@ class WorkerSession:
 
     def _read_when_due(self) -> None:
         """Read and feed records. Live input is left in the brokers until the next commit is due."""
-        if (self._is_busy or self._fed) and self._is_live():
+        if (self._is_busy or self._fed) and self._is_live() and not self._awaits_detour:
             time.sleep(min(max(self._due_s - time.monotonic(), 0), _QUIET_READ_S))
         rest_s = 0.0 if self._fed or self.once else self._quiet_until_s - time.monotonic()
         self._read(min(max(rest_s, _READ_S), _QUIET_READ_S))
@@ -219,7 +222,14 @@ class WorkerSession:
             return True
         if self._ends_itself and self._is_drained() and not self._awaits_own_writes():
             return True
+        if self._awaits_detour and self._is_drained() and self._has_read_detours():
+            return True
         return self._is_at_cut() or self._can_continue_step() or self._engine.is_full or self._is_full()
+
+    def _has_read_detours(self) -> bool:
+        """Return whether the records that the last commit has sent to lookups were fetched."""
+        places = (place for place in self._reader.positions if place[0] in self._detours)
+        return all(self._reader.has_caught_up(place, self._committed_ms) for place in places)
 
     def _is_at_cut(self) -> bool:
         return not self._feeder.parts and self.cuts.wants_commit(is_early=time.monotonic() < self._cut_due_s)
@@ -241,6 +251,8 @@ class WorkerSession:
         """Commit, do the work between transactions, and set the time of the next commit."""
         was_at_cut = self._is_at_cut()
         began_s = time.monotonic()
+        is_second = self._awaits_detour and began_s < self._due_s
+        written = self.written
         if self._fed and self._is_live():  # Count the interval from the fetch, so that feeding does not lengthen it.
             began_s = max(self._fetched_s, min(self._due_s, began_s))
         self._is_busy = self.commit() or not self._is_drained() or (self.once and not self._has_read_own_writes())
@@ -250,7 +262,10 @@ class WorkerSession:
         self.writer.adopt_timeout()
         self._engine.memory.enforce()
         self._worker.snapshots.take(self._engine.states)
-        self._due_s = self._next_commit_s(began_s)
+        if not is_second:
+            self._due_s = self._next_commit_s(began_s)
+        has_sent = any(self.written[topic] > written[topic] for topic in self._detours)
+        self._awaits_detour = has_sent and not is_second and self._is_live()
         if was_at_cut and self._is_live():
             self._due_s = self._cut_due_s = self._fetched_s + (1 - _CUT_LEAD_SHARE) * self._commit_interval_s
         self._note_activity(began_s)
