@@ -515,12 +515,16 @@ class TestDriver:
         """Pass a topic's pending records to the engine, and return whether there were any."""
         self._read_global_tables()
         pending = {}
-        for partition in (at for at in range(self._partitions) if self._engine.ready(topic, at)):
-            if not (records := self._log(topic)[partition][self._positions[topic, partition] :]):
+        for partition, log in enumerate(self._log(topic)):
+            position = self._positions[topic, partition]
+            if position >= len(log):  # A paused partition stays at its end. Otherwise each pause would cause a report.
                 self._engine.wait(topic, partition, self.now_ms)
+            if not self._engine.ready(topic, partition):
+                continue
+            if position >= len(log):
                 self._engine.read_until((topic, partition), self.now_ms)
             elif self._has_table_rows(topic, partition):
-                pending[partition] = records
+                pending[partition] = log[position:]
         if pending and topic in self._plan.sources:
             self._feed(topic, pending)
         else:

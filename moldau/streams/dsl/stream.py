@@ -1077,7 +1077,7 @@ class Grouped:
             >>> per_minute = orders.group_by("customer").window(tumbling(timedelta(minutes=1)))
             >>> per_minute.aggregate("per-minute", n=count()).to("counts")
             >>> driver = TestDriver(app, now_ms=0)
-            >>> for time_ms in 1_000, 59_000, 61_000:
+            >>> for time_ms in 1_000, 59_000, 66_000:
             ...     driver.send("orders", Order("ann", 250), at=time_ms)
             >>> [record.json() for record in driver.read("counts")]
             [{'customer': 'ann', 'window_start': 0, 'window_end': 60000, 'n': 2}]
