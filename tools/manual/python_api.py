@@ -9,6 +9,7 @@ from functools import cached_property
 from types import ModuleType
 from typing import Any
 
+from moldau.streams.dsl.time_rules import DEFAULT_GRACE, DEFAULT_REVISE_BYTES, DEFAULT_REVISE_FOR
 from tests.support.public_objects import INTERNAL, NOT_CONSTRUCTED, is_fixture, members, public_objects
 from tools.manual.docstrings import as_markdown, docstring_text
 from tools.manual.repeats import link, with_common_arguments
@@ -131,4 +132,6 @@ def _annotation(annotation: Any) -> Any:
 def _default(default: Any) -> Any:
     if default is inspect.Parameter.empty:
         return default
+    if any(default is unset for unset in (DEFAULT_GRACE, DEFAULT_REVISE_FOR, DEFAULT_REVISE_BYTES)):
+        return _Source("...")  # A setting decides.
     return _Source(getattr(default, "__name__", None) or re.sub(r"<.*>|^Ellipsis$", "...", repr(default)))

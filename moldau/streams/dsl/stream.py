@@ -849,7 +849,7 @@ class Stream:
 
         Args:
             *by: The fields or expressions that form the id. The default is the record key.
-            within: How long an id is remembered after its first record, in stream time.
+            within: How long an id is remembered after its first record, in event time.
             name: The name of the stored state. The default is "INPUT-deduplicate", where INPUT is the preceding topic
                 or named step.
 

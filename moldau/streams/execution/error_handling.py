@@ -132,6 +132,7 @@ class ErrorPolicy:
     keeps_timestamps: bool = True  # whether a dead letter has its record's timestamp, or the current time
     late_topic: str | None = None  # receives the records that a step has missed
     horizon: RevisionHorizon | None = None  # that of the source, if the records have their times from it
+    lookups: frozenset[str] = frozenset()  # the names of the program's lookups
 
     def remember(self, reason: str, place: tuple[str, int, int | None], message: str = "") -> None:
         """Keep the topic, partition and offset of a dropped record as an example."""
@@ -139,7 +140,7 @@ class ErrorPolicy:
 
     def miss(self, step: str, reason: str, count: int, example: OriginalRecord) -> str:
         """Count records that a step has dropped for a reason of `MISSED`. Return the cause and the remedy."""
-        remedy = missed_remedy(reason, self.clock.rules)
+        remedy = missed_remedy(reason, self.clock.rules, is_lookup=step in self.lookups)
         self.recent.miss(step, reason, count, example[:3], remedy)
         return f"{step} dropped it, because {explanation(reason)}; {remedy}"
 
@@ -300,6 +301,8 @@ class DroppedRecords:
 
     def missed(self, step: str, reason: str, places: Places) -> None:
         """Count and keep the records that a step drops for a reason of `MISSED`. A record is kept only once."""
+        if not len(places):
+            return
         policy = self._policy
         distinct = np.unique(places)
         message = policy.miss(step, reason, len(distinct), self.original(int(distinct[-1])))

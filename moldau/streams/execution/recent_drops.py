@@ -29,6 +29,7 @@ _EXPLANATIONS = {
     "future": "its timestamp is too far ahead of the clock",
     "broken": "it cannot be decoded, processed or written",
 }
+_REBUILD = "a final result stays final, unless you start once with --rebuild-all"
 _INTENDED = frozenset(("unmatched", "duplicate", "retracted"))
 
 
@@ -37,18 +38,21 @@ def explanation(reason: str) -> str:
     return _EXPLANATIONS[reason]
 
 
-def missed_remedy(reason: str, rules: TimeRules) -> str:
+def missed_remedy(reason: str, rules: TimeRules, *, is_lookup: bool = False) -> str:
     """Return the setting with which a step would have used a record that it has dropped because of its time."""
     if reason == "future":
-        return "to use such records, raise ahead of their input"
+        return "to use such records, raise the option ahead of their stream or table"
     if reason == "revised":
         return "to get fewer revisions, raise grace of the step before it"
+    if is_lookup:
+        return f"to use such records, raise {'grace of the join' if reason == 'late' else 'history of the table'}"
     if not rules.revises and reason == "late":
         return f"to use such records, raise grace, or set {LATE_RECORDS}=revise, as {choice_of(LATE_RECORDS)} does"
     if reason == "late":
-        return f"to use such records, raise revise_for or {REVISE_MS}, or grace of a lookup"
+        return f"to keep later results open for longer, raise revise_for or {REVISE_MS}; {_REBUILD}"
     return (
-        f"to use such records, raise revise_for or {REVISE_MS}, revise_bytes or {REVISE_BYTES}, or a lookup's history"
+        f"to keep later results open for longer, raise revise_for or {REVISE_MS}, and revise_bytes or {REVISE_BYTES}; "
+        f"{_REBUILD}"
     )
 
 

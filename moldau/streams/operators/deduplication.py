@@ -1,7 +1,7 @@
 """Keeps the first record of each id, and remembers the id for a while.
 
 Key                        Value
-"i" + id                   the stream time of the record that was kept (8 bytes)
+"i" + id                   the stream time of the record that was kept (8 bytes), and its timestamp if that differs
 "e" + time + the last id   a msgpack list of ids seen by `time`, used to delete them when they expire
 """
 
@@ -13,6 +13,7 @@ from functools import partial
 import msgspec
 import polars as pl
 
+from moldau.streams.columnar.batch import TIME
 from moldau.streams.columnar.frames import filter_rows
 from moldau.streams.columnar.owners import with_tasks
 from moldau.streams.dsl.merging import DeduplicationNode
@@ -58,9 +59,11 @@ class DeduplicationOperator(Operator["SeenIds"]):
         frame = kept = with_tasks(rows.frame, rows.spans)
         ids = frame[GROUP_KEY].to_list()
         times = rows.times.tolist()
+        # Comparing the records' own timestamps keeps one wrong clock from affecting the other ids.
+        own = times if self._context.clock.rules.awaits_quiet else frame[TIME].to_list()
         is_first = []
         for partition, start, stop in rows.spans:
-            is_first += states[partition].remember(ids[start:stop], times[start:stop])
+            is_first += states[partition].remember(ids[start:stop], times[start:stop], own[start:stop])
         if not all(is_first):
             flags = pl.Series(is_first)
             kept = filter_rows(frame, flags)
@@ -79,20 +82,26 @@ class SeenIds(OrderedBuffer):
         self._budget = context.clock.budget
         self._oldest = UNKNOWN  # No "e" entry is earlier than this.
 
-    def remember(self, ids: list[bytes | None], times: list[int]) -> list[bool]:
-        """Return for each record whether its id is new within the deduplication period, and store the new ids."""
+    def remember(self, ids: list[bytes | None], times: list[int], own_times: list[int]) -> list[bool]:
+        """Return for each record whether its id is new within the deduplication period, and store the new ids.
+
+        The period is measured in `own_times`. The stream times in `times` decide when an id is forgotten.
+        """
         distinct = [id_ for id_ in dict.fromkeys(ids) if id_ is not None]
         stored = self.store.get_many([_ID + id_ for id_ in distinct])
-        known = {id_: key_time(data) for id_, data in zip(distinct, stored, strict=True) if data is not None}
+        known = {id_: key_time(data[-8:]) for id_, data in zip(distinct, stored, strict=True) if data is not None}
         is_first = []
         expiring = []
         size = 0
-        for id_, time in zip(ids, times, strict=True):
-            is_new = id_ not in known or time - known[id_] > self._within_ms
+        latest = UNKNOWN
+        earliest = -FUTURE if self.awaits_quiet else -self._within_ms
+        for id_, time, own in zip(ids, times, own_times, strict=True):
+            is_new = id_ not in known or not earliest <= own - known[id_] <= self._within_ms
             is_first.append(is_new)
             if is_new and id_ is not None:
-                known[id_] = time
-                self.store.put(_ID + id_, time_key(time))
+                known[id_] = own
+                latest = time
+                self.store.put(_ID + id_, time_key(time) if own == time else time_key(time) + time_key(own))
                 expiring.append(id_)
                 size += len(id_) + 2
                 if size >= _EXPIRY_BYTES:
@@ -100,7 +109,7 @@ class SeenIds(OrderedBuffer):
                     expiring = []
                     size = 0
         if expiring:
-            self._schedule(expiring, known[expiring[-1]])
+            self._schedule(expiring, latest)
         return is_first
 
     def _schedule(self, ids: list[bytes], time: int) -> None:

@@ -4,7 +4,8 @@
     "h" + sender + stream time + number   a `HeldResult` in msgpack
     "i" + digest of a result              the numbers of the held results that are equal to it, in msgpack
     "n"                                   the next number
-    "r" + record key                      an expiring marker: a result with this key was retracted too late
+    "r" + record key                      an expiring marker: a result with this key was retracted too late; if late
+                                          records revise, the timestamps of those results in msgpack
 
 A closed window may be revised when its result has already been passed on. If late records revise, the new result is
 passed on with the header `moldau.revision`, or is dropped if the next step cannot use it. Otherwise the retraction and
@@ -31,6 +32,8 @@ from moldau.streams.columnar.frames import cells
 from moldau.streams.columnar.headers import pack_headers, unpack_headers
 from moldau.streams.dsl.final_results import FinalResultsNode
 from moldau.streams.dsl.time_rules import LATE_RECORDS
+from moldau.streams.dsl.timed_steps import window_before
+from moldau.streams.dsl.windows import Session
 from moldau.streams.execution.error_handling import RETRACTED, REVISED
 from moldau.streams.execution.input_rows import Sender
 from moldau.streams.execution.operator import VALUE, InputProgress, OperatorContext, PartitionOperator
@@ -42,6 +45,7 @@ _HELD = b"h"
 _INDEX = b"i"
 _NEXT_NUMBER = b"n"
 _RETRACTED = b"r"
+_MARKS_MAX = 1000  # the retractions to remember for one key
 _SCHEMA = {STREAM_TIME: pl.Int64, TIME: pl.Int64, KEY: pl.Binary, VALUE: pl.Binary, HEADERS: pl.Binary}
 
 
@@ -69,6 +73,7 @@ class FinalResults(PartitionOperator):
         self._reader = node.reader
         self._passes_revisions = node.passes_revisions
         self._revises = context.clock.rules.revises
+        self._follows_sessions = isinstance(window_before(context.plan.inputs[0].step), Session)
         self._context = context
         self._store = context.store
         self._next_number = key_time(self._store.get(_NEXT_NUMBER) or time_key(0))
@@ -87,13 +92,13 @@ class FinalResults(PartitionOperator):
                 self._hold(sender, result)
             elif self._cancel(sender, result) is None:
                 self._reject(result)
-                self._mark_retracted(result.key)
+                self._mark_retracted(result.key, b"")
 
     def _add_revising(self, sender: Sender, changes: Sequence[tuple[HeldResult, int]]) -> None:
         """Apply changes, and give exactly those results a revision header that replace an emitted result.
 
-        Such a result usually has the key and the time of the retracted one. That of a session or a join may have
-        another time, and that of a session may come in a later commit.
+        Such a result usually has the key and the time of the retracted one. That of a join may have another time. That
+        of a session may end later and come in a later commit, but it always has a revision header of its own.
         """
         inserted = {(result.key, result.time) for result, change in changes if change > 0}
         replaced: Counter[tuple[bytes | None, int | None]] = Counter()  # None stands for any time
@@ -105,11 +110,12 @@ class FinalResults(PartitionOperator):
                     replaced[place] -= 1
                 self._hold(sender, _marked(result, is_revision=place is not None or self._take_mark(result)))
             elif (held := self._cancel(sender, result)) is None or _is_revision(held):
-                is_replaced = (result.key, result.time) in inserted
-                replaced[result.key, result.time if is_replaced else None] += 1
-                withdrawn += [] if is_replaced or held is not None else [result]
-        for key, _ in +replaced:
-            self._mark_retracted(key)
+                if (result.key, result.time) in inserted:
+                    replaced[result.key, result.time] += 1
+                    continue
+                replaced[result.key, None] += not self._follows_sessions
+                self._mark_retracted(result.key, _encode([*self._retracted_times(result.key), result.time]))
+                withdrawn += [result] if held is None else []
         if withdrawn:
             self._context.drop(RETRACTED if self._passes_revisions else REVISED, _frame(withdrawn))
 
@@ -120,15 +126,24 @@ class FinalResults(PartitionOperator):
             sender, retraction._replace(headers=None)
         )
 
-    def _mark_retracted(self, key: bytes | None) -> None:
+    def _mark_retracted(self, key: bytes | None, marker: bytes) -> None:
         clock = self._context.clock
-        self._store.put(_RETRACTED + (key or b""), b"", clock.now_ms + clock.rules.revise_ms)
+        self._store.put(_RETRACTED + (key or b""), marker, clock.now_ms + clock.rules.revise_ms)
+
+    def _retracted_times(self, key: bytes | None) -> list[int]:
+        """Return the timestamps of a key's last emitted results that were retracted without a replacement."""
+        marker = self._store.get(_RETRACTED + (key or b""))
+        return _decode_numbers(marker)[-_MARKS_MAX:] if marker else []
 
     def _take_mark(self, result: HeldResult) -> bool:
-        """Return whether a result replaces one that an earlier commit has retracted, and forget that retraction."""
-        if is_marked := bool(result.headers) and self._replaces_released(result):
-            self._store.delete(_RETRACTED + (result.key or b""))
-        return is_marked
+        """Return whether a result replaces some that were retracted earlier, and forget those retractions."""
+        if not _is_revision(result):
+            return False
+        times = self._retracted_times(result.key)
+        kept = [time for time in times if time > result.time or (time < result.time and not self._follows_sessions)]
+        if len(kept) < len(times):
+            self._mark_retracted(result.key, _encode(kept))
+        return len(kept) < len(times)
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
         """Emit the buffered results of closed windows, and return the time progress of the output."""

@@ -31,7 +31,7 @@ from moldau.streams.execution.input_rows import InputRows
 from moldau.streams.execution.operator import InputProgress, OperatorContext, PartitionState, StepContext
 from moldau.streams.execution.stream_time import Timestamps
 from moldau.streams.state.row_queue import PEEK_BYTES, RowQueue
-from moldau.streams.state.time_progress import FUTURE, TimeProgress
+from moldau.streams.state.time_progress import FUTURE, UNKNOWN, TimeProgress
 
 _NAME = struct.Struct(">HIQ")  # encodes a queue's name from its input, partition and run number
 _LAST_RUN = 1 << 63
@@ -61,6 +61,7 @@ class OrderedBuffer(PartitionState):
         self.queues: dict[QueueId, RowQueue] = {
             _NAME.unpack(name): RowQueue(self.store, name) for name in RowQueue.names(self.store)
         }
+        self.awaits_quiet = context.clock.rules.awaits_quiet
         self.interleaved = _interleaved_inputs(context.plan)
         self._runs = {(input, partition): run for input, partition, run in sorted(self.queues)}
 
@@ -87,9 +88,15 @@ class OrderedBuffer(PartitionState):
     def expired_before(self, progress: InputProgress) -> int:
         """Return the time before which no more records are expected. Older state may be deleted.
 
-        An idle input partition may still deliver old records, so it holds this time back, but by at most a day.
+        An idle input partition may still deliver old records, so it holds this time back, but by at most a day. If
+        quiet partitions are not awaited, even a busy one is often idle. It then holds the time until it has been quiet
+        for a day.
         """
-        return min(self.next_time, max(progress.combined.shown, progress.combined.closing - _IDLE_KEEP_MS))
+        time = progress.combined.closing - _IDLE_KEEP_MS
+        if not self.awaits_quiet:
+            times = (sent for sent in progress.senders.values() if sent.shown != UNKNOWN)
+            time = min([time, *(sent.shown for sent in times if sent.closing - sent.shown < _IDLE_KEEP_MS)])
+        return min(self.next_time, max(progress.combined.shown, time))
 
     def save(self, progress: InputProgress) -> TimeProgress:
         """Store the waiting rows, and return the input's time progress, capped at the earliest waiting row."""

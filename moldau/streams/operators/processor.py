@@ -4,8 +4,9 @@ A timer for time T fires after all records with a stream time before T, and befo
 used only to learn that no more records before T will arrive, so the order of calls does not depend on batching. An idle
 input can change the order: a timer may then fire before older records that arrive later.
 
-If the program does not await quiet partitions, only timers wait for them. A record then overtakes the timers of other
-keys, but waits for an earlier timer of its own key.
+If the program does not await quiet partitions, each key follows its own timestamps, so that a fast clock fires no
+timers of other keys. A timer then fires before the first record of its key that is not earlier. Without such a record,
+it fires when stream time has reached it, the sources were read to their ends, and the quiet partitions are idle.
 
 A failed call leaves no state change, timer or output, and a failed timer does not fire again. If failures are
 tolerated, the key's state is serialized after each call, so that it can be restored if the next call fails.
@@ -25,7 +26,7 @@ from moldau.streams.columnar.batch import TIME
 from moldau.streams.columnar.owners import Owners, Span, span_owners, task_column
 from moldau.streams.dsl.plan import OperatorPlan
 from moldau.streams.dsl.processors import ProcessNode
-from moldau.streams.dsl.topology import calls_functions
+from moldau.streams.dsl.topology import SourceNode, calls_functions
 from moldau.streams.execution.error_handling import RECORD_ERRORS, reported_row
 from moldau.streams.execution.input_rows import InputRows
 from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, Operator, OperatorContext, StepContext
@@ -61,6 +62,7 @@ class ProcessorPartition(OrderedBuffer, QueryableStates):
         self.states = processor_states(context.plan, context.store)
         self.context = context
         self.sorting = SortingBuffer(context.store)
+        self.paused_at = NEVER  # the timestamp of a record that waits in this commit for a timer of its key
         self._committed = self.states.reading(cast(KeyedStore, context.store.view))
 
     def is_due(self, now_ms: int) -> bool:
@@ -107,6 +109,14 @@ class ProcessOperator(Operator[ProcessorPartition]):
         # `_most` is the limit on the timers that one call of `_work` may fire, and `_fired` counts them.
         self._most = self._fired = 0
         self._timers_until = NEVER  # Later timers wait for a quiet partition to become idle.
+        self._by_key = not context.clock.rules.awaits_quiet
+        self._backlog_until = NEVER  # Later timers and expiries wait until the sources were read to their ends.
+        # The inputs whose senders report whether they were read to their ends.
+        self._source_inputs = {
+            index
+            for index, sent in context.plan.inputs.items()
+            if isinstance(source := sent.root.what, SourceNode) and source.idle_ms is not None
+        }
         self._is_paused = False  # whether the current partition's next record waits for such a timer
         # Also limit the outputs of each call of `_work`, because later steps may run slow user functions on each
         # output.
@@ -134,14 +144,27 @@ class ProcessOperator(Operator[ProcessorPartition]):
             inputs = self._sorted(states, inputs, progress.combined.closing)
         quiet = (sent for sent in progress.senders.values() if sent.drained and not (sent.idle or sent.ended))
         self._timers_until = NEVER if self._node.grace_ms else min((sent.closing for sent in quiet), default=NEVER)
+        self._backlog_until = NEVER
+        if self._by_key and self._has_backlog(progress):  # The limit keeps the state of a long backlog bounded.
+            self._backlog_until = progress.combined.closing - self._context.clock.rules.revise_ms
         ordered = OrderedInput(states, inputs, progress, waits=not self._node.grace_ms)
         is_done = self._context.in_pieces(partial(self._work, states, ordered, progress))
         results = []
         for partition in states.values():
             partition.save_states()
             result = partition.save(progress)
-            results.append(result if is_done else result.held_back(partition.states.first(EVENT_TIMERS)))
+            first = partition.states.first(EVENT_TIMERS)
+            is_held = not is_done or (self._by_key and first < result.closing)
+            results.append(result.held_back(first) if is_held else result)
+            partition.paused_at = NEVER
         return results
+
+    def _has_backlog(self, progress: InputProgress) -> bool:
+        """Return whether a source has unread records, which may be earlier than its stream time."""
+        senders = (sent for sender, sent in progress.senders.items() if sender.input in self._source_inputs)
+        return not self._context.clock.is_replay and not all(
+            sent.drained or sent.idle or sent.ended for sent in senders
+        )
 
     def _sorted(
         self, states: Mapping[int, ProcessorPartition], inputs: Sequence[InputRows], until: int
@@ -199,10 +222,12 @@ class ProcessOperator(Operator[ProcessorPartition]):
         partition = self._partition
         states = partition.states
         fired = self._fired
-        if self._rows is not None and keys:
-            until = min(self._rows.times.item(start + len(keys) - 1), self._timers_until)
+        if self._by_key and self._rows is not None:
+            until = UNKNOWN
+        elif self._rows is not None and keys:
+            until = self._rows.times.item(start + len(keys) - 1)
         elif (until := progress.combined.closing) >= states.first(EVENT_TIMERS):
-            until = min(until, partition.next_time)
+            until = min(until, partition.next_time, partition.paused_at, self._backlog_until)
         ctx.due = states.due(EVENT_TIMERS, until, self._most)  # A sorted list is a valid heap.
         has_timers = bool(ctx.due)
         self._fence = ctx.due[-1] if len(ctx.due) == self._most else (NEVER, b"")
@@ -247,7 +272,7 @@ class ProcessOperator(Operator[ProcessorPartition]):
         outputs = ctx.outputs
         most = self._most_outputs
         fence = self._fence[0]
-        timers_until = self._timers_until
+        by_key = self._by_key
         seconds = budget.seconds
         deadline_s = budget.deadline_s
         call = self._call_or_undo if self._is_tolerant else self._call
@@ -256,20 +281,20 @@ class ProcessOperator(Operator[ProcessorPartition]):
             on_record = spans.for_rows(on_record, ctx.frame.slice(start, len(keys)))
         is_plain = not self._is_tolerant and self._node.ttl_ms is None
         for row, key, (value, time, stream_time) in zip(count(start), keys, records, strict=False):
-            until = stream_time if stream_time < timers_until else timers_until
-            if (due and due[0][0] <= until and not self._fire_due(until)) or until >= fence:
-                return row - start
-            entry = states[key]
-            if stream_time > timers_until and entry.timers and min(entry.timers.values())[0] <= max(time, stream_time):
-                self._is_paused = True
-                return row - start
-            # A record with a future timestamp is ahead of stream time, which never exceeds the wall clock. Before
-            # processing such a record, fire its key's timers up to its timestamp.
-            while time > stream_time and entry.timers and min(entry.timers.values())[0] <= time:
-                self._fire(key, entry, stream_time)
+            if by_key:
+                entry = states[key]
+                if entry.timers and not self._fire_own(key, entry, time, stream_time):
+                    return row - start
+            else:
+                if (due and due[0][0] <= stream_time and not self._fire_due(stream_time)) or stream_time >= fence:
+                    return row - start
+                entry = states[key]
+                # A record with a future timestamp is ahead of stream time, which never exceeds the wall clock. Before
+                # processing such a record, fire its key's timers up to its timestamp.
+                while time > stream_time and entry.timers and min(entry.timers.values())[0] <= time:
+                    self._fire(key, entry, stream_time)
             has_past = entry.state is not None or entry.timers or entry.wall_timers
             ctx.is_late = is_late = bool(has_past) and time < entry.newest
-            entry.newest = entry.newest if is_late else time
             ctx.row = row
             ctx.time = time
             ctx.stream_time = stream_time
@@ -286,9 +311,23 @@ class ProcessOperator(Operator[ProcessorPartition]):
                 entry.state = ctx.state
             else:
                 call(key, entry, on_record, (value, ctx))
+            if not is_late:
+                entry.newest = time
             if len(outputs) >= most or seconds() > deadline_s:
                 return row + 1 - start
         return len(keys)
+
+    def _fire_own(self, key: bytes, entry: KeyState[Any], time: int, stream_time: int) -> bool:
+        """Fire a key's timers up to the timestamp of its next record. Return False if that record must wait."""
+        while entry.timers and (requested := min(entry.timers.values())[1]) <= time:
+            if requested > self._timers_until:
+                self._is_paused = True
+                self._partition.paused_at = time
+            if self._is_paused or self._is_full():
+                return False
+            self._fired += 1
+            self._fire(key, entry, min(stream_time, min(entry.timers.values())[0]))
+        return True
 
     def _fire_due(self, until: int) -> bool:
         """Fire the event-time timers that are due by `until`. Return False if a work limit is reached first."""
@@ -358,7 +397,7 @@ class ProcessOperator(Operator[ProcessorPartition]):
         ctx.state = entry.state
         if ttl_ms is None:
             entry.expires = NEVER
-        elif entry.expires <= ctx.stream_time:
+        elif entry.expires <= ctx.stream_time and not (self._by_key and ctx.time - entry.newest < ttl_ms):
             ctx.state, entry.expires = None, ctx.stream_time + ttl_ms
         else:
             entry.expires = max(ctx.stream_time + ttl_ms, 0 if entry.expires == NEVER else entry.expires)
@@ -400,6 +439,8 @@ class ProcessOperator(Operator[ProcessorPartition]):
     def _expire(self, progress: InputProgress) -> int:
         """Delete the states whose time to live has passed. Return the number of keys examined."""
         until = min(self._partition.expired_before(progress), self._partition.states.first(EVENT_TIMERS))
+        if self._by_key:
+            until = min(until, self._backlog_until, self._partition.paused_at) if self._rows is None else UNKNOWN
         due = self._partition.states.due(EXPIRIES, until, self._most)
         for _, key in due:
             entry = self._partition.states.loaded[key]

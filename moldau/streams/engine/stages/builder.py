@@ -188,6 +188,9 @@ class StageBuilder:
             keeps_timestamps=engine.dead_letter_time == "record",
             late_topic=source.late_records or self._plan.own_late_topic,
             horizon=self._horizon(time_source(root)),
+            lookups=frozenset(
+                [*self._plan.joins, *(name for name, at in self._plan.operators.items() if at.what.lookup)]
+            ),
         )
 
     def _horizon(self, source: Step | None) -> RevisionHorizon | None:
