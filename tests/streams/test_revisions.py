@@ -305,3 +305,17 @@ def test_a_sql_table_writes_its_late_rows_to_its_own_topic(defaults):
     assert [record.decode(View) for record in driver.read("late-views")] == [View("/late", NOW)]
     assert driver.read("app-late-records") == []
     assert {step.view for step in described(app.plan()).steps if step.kind == "aggregate"} == {"counts"}
+
+
+@pytest.mark.parametrize(("table_lag_ms", "found"), [(0, [2]), (HOUR, [1])])
+def test_a_lookup_waits_for_the_grace_of_a_window_unless_the_table_is_far_behind(table_lag_ms, found):
+    app = App("app")
+    app.stream("clicks", value=View, timestamp="at").join(counts(app), on="page", prefix="last_").to("out")
+    driver = driver_of(app)
+    for offset_ms in 0, MINUTE + 50 * SECOND, MINUTE + 59 * SECOND:
+        driver.now_ms = NOW + offset_ms
+        driver.send("views", View("/", driver.now_ms - table_lag_ms))
+    driver.advance(timedelta(seconds=2))
+    driver.send("clicks", View("/", driver.now_ms))
+    driver.advance(timedelta(seconds=5))
+    assert [record.json()["last_n"] for record in driver.read("out")] == found

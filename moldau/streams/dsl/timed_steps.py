@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from moldau.streams.dsl.time_rules import Revisions
 from moldau.streams.dsl.topology import AggregationNode, InputNode, OperatorNode, SourceNode, Step
-from moldau.streams.dsl.windows import Window
 
 
 def receiver_of(step: Step) -> Step:
@@ -21,11 +20,11 @@ def revisions_of(step: Step) -> Revisions | None:
     return step.what.revisions if isinstance(step.what, OperatorNode) else None
 
 
-def window_before(step: Step) -> Window | None:
-    """Return the window of the step, or else of the nearest earlier step that waits for event time, or None."""
+def revisions_before(step: Step) -> Revisions | None:
+    """Return `revisions_of` the step, or else of the nearest earlier step that waits for event time, or None."""
     while (revisions := revisions_of(step)) is None and step.previous is not None:
         step = step.previous
-    return None if revisions is None else revisions.window
+    return revisions
 
 
 def later_steps(start: Step) -> Iterator[Step]:

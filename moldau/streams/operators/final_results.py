@@ -32,7 +32,7 @@ from moldau.streams.columnar.frames import cells
 from moldau.streams.columnar.headers import pack_headers, unpack_headers
 from moldau.streams.dsl.final_results import FinalResultsNode
 from moldau.streams.dsl.time_rules import LATE_RECORDS
-from moldau.streams.dsl.timed_steps import window_before
+from moldau.streams.dsl.timed_steps import revisions_before
 from moldau.streams.dsl.windows import Session
 from moldau.streams.execution.error_handling import RETRACTED, REVISED
 from moldau.streams.execution.input_rows import Sender
@@ -73,7 +73,8 @@ class FinalResults(PartitionOperator):
         self._reader = node.reader
         self._passes_revisions = node.passes_revisions
         self._revises = context.clock.rules.revises
-        self._follows_sessions = isinstance(window_before(context.plan.inputs[0].step), Session)
+        earlier = revisions_before(context.plan.inputs[0].step)
+        self._follows_sessions = earlier is not None and isinstance(earlier.window, Session)
         self._context = context
         self._store = context.store
         self._next_number = key_time(self._store.get(_NEXT_NUMBER) or time_key(0))

@@ -198,6 +198,7 @@ def test_a_chain_of_three_tables_equals_a_model(seed):
 
 @pytest.mark.parametrize("seed", seed_range("aggregate_seeds", test=1, prove=40))
 @pytest.mark.slow
+@pytest.mark.old_defaults
 def test_window_results_are_grouped_again_while_they_are_corrected(seed):
     random_ = random.Random(seed)
     app = App("app")

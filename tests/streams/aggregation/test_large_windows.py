@@ -20,6 +20,7 @@ NAMES = ["", "\0", *"abcdefghijklmnopqr"]
 @pytest.mark.parametrize("extra", [{}, {"extra": s.count_distinct("name")}], ids=["partial", "stored"])
 @pytest.mark.parametrize("seed", seed_range("large_windows", test=2, prove=100))
 @pytest.mark.slow
+@pytest.mark.old_defaults
 def test_a_window_closes_in_pieces_across_restarts(seed, extra, monkeypatch):
     monkeypatch.setattr(work_budget, "_TIGHT_ROWS", 4)
     monkeypatch.setattr(ordered_groups, "_PAGE_ROWS", 4)

@@ -132,6 +132,7 @@ def windowed_sums():
     return [record.value for record in driver.read("out")]
 
 
+@pytest.mark.old_defaults
 def test_dicts_give_the_same_windows_and_still_get_the_warning_of_a_typo(monkeypatch, caplog):
     read = DictProjection.read
     results = []

@@ -383,6 +383,7 @@ def test_a_tombstone_goes_to_each_partition_that_has_the_row() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.old_defaults
 def test_old_records_do_not_wait_behind_another_partition_in_a_rebuilt_lookup() -> None:
     def visits(limit: int) -> App:
         app = App("test")

@@ -178,6 +178,7 @@ def test_an_emptied_total_keeps_its_row(rebuild):
 
 
 @pytest.mark.parametrize(("limit", "is_drained", "warnings"), [(1, False, 1), (1, True, 0), (0, False, 0)])
+@pytest.mark.old_defaults
 def test_an_edit_warns_of_the_records_that_wait_in_an_async_step(limit, is_drained, warnings, caplog):
     async def is_known(_account):
         return True

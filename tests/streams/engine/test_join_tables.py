@@ -202,6 +202,7 @@ def test_corrected_window_results_are_joined_and_retracted(table):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_windowed", [False, True])
+@pytest.mark.old_defaults
 def test_a_record_waits_for_a_computed_table_and_gets_its_row_of_that_time(is_windowed):
     app = App("app")
     offers = app.stream("offers", value=Order, timestamp="at").group_by("item")

@@ -84,6 +84,7 @@ def test_records_wait_until_the_table_was_read() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("stays", "partitions"), [(False, 2), (True, 1)])
+@pytest.mark.old_defaults
 def test_windows_behind_a_join_close_by_the_time_of_the_sources(stays: bool, partitions: int) -> None:
     app = App("test")
     users = app.table("users", value=User, partitioned_by_key=stays)

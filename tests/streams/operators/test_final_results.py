@@ -100,6 +100,7 @@ async def keep(_):
     ],
     ids=["deduplicate", "merge and async", "reduce", "session", "join"],
 )
+@pytest.mark.old_defaults
 def test_other_steps_take_final_results(build, expected):
     app, counts = counted(emit="update")
     build(counts).to("out")

@@ -126,6 +126,7 @@ def standing(output, *, retracts):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.old_defaults
 def test_sessions_equal_a_model_under_any_batching_idleness_and_restart(seed, monkeypatch):
     output, accepted = play(seed, session(ms(10)), 10, monkeypatch)
     expected = {}
@@ -143,6 +144,7 @@ def test_sessions_equal_a_model_under_any_batching_idleness_and_restart(seed, mo
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.old_defaults
 def test_sliding_windows_equal_a_model_under_any_batching_idleness_and_restart(seed, monkeypatch):
     size = 30
     per_record = seed % 5 == 2

@@ -48,6 +48,7 @@ def play(seed):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("long_sessions", test=1, prove=100))
+@pytest.mark.old_defaults
 def test_long_sessions_give_the_results_of_short_ones_and_are_deleted(seed, monkeypatch):
     expected, values = play(seed)
     assert not values

@@ -159,7 +159,7 @@ class TablePartition:
             self.progress = self._windows.rules.input_time(progress, now_ms, has_records=has_records)
             results = self._windows.commit(added, self.progress, now_ms)
             progress = TimeProgress(*results[:4], UNKNOWN if self.has_backlog else progress.read_ms)
-        has_time = self.progress.shown != UNKNOWN or bool(self.horizon and self.horizon.stored)
+        has_time = self.progress.shown != UNKNOWN or bool(self.horizon and self.horizon.stored and self.state.windows())
         self._log.save_checkpoint(
             self.times, self._closings, self.horizon, has_time=has_time, has_reports=self.has_reports
         )

@@ -25,6 +25,7 @@ from moldau.streams.columnar.records import Numbers
 from moldau.streams.columnar.row_ranges import RowRange
 from moldau.streams.dsl.join_results import RIGHT
 from moldau.streams.dsl.table_lookups import TableLookupNode
+from moldau.streams.dsl.timed_steps import revisions_before
 from moldau.streams.execution.operator import InputProgress, OperatorContext, PartitionState
 from moldau.streams.execution.source_offsets import Offsets
 from moldau.streams.operators.versions.spans import PRUNED_AT_ONCE, HistoryWarning
@@ -34,6 +35,7 @@ from moldau.streams.state.row_timelines import RowTimelines, Span
 from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
 _TIMES_KEY = b"t"
+_CLOCK_LAG_MS = 5000  # how far the time of an idle table may be behind that of a live stream
 
 
 class LookupPartition(PartitionState):
@@ -51,6 +53,11 @@ class LookupPartition(PartitionState):
         self._rows = plain if self._timelines is None else self._timelines.history
         self._warning = HistoryWarning(node.name, node.history_rows)
         self._table = context.plan.inputs[RIGHT]
+        # A table's windows wait for their grace although its input is idle. Records wait for the windows that have
+        # ended this long before them. If the table's time is further behind, waiting would not help.
+        self._window_wait_ms = 0
+        if not context.clock.rules.awaits_quiet and (windows := revisions_before(self._table.step)):
+            self._window_wait_ms = windows.timing.grace_ms + _CLOCK_LAG_MS
         stored = context.store.get(_TIMES_KEY)
         self._times: dict[int, int] = msgspec.msgpack.decode(stored) if stored else {}
         # Waiting records are joined only after the table has been read far enough. Each entry has a batch's record
@@ -155,7 +162,9 @@ class LookupPartition(PartitionState):
         has_passed: Flags = times < (table.closing if is_full else table.shown)
         # An input counts as idle only once its end offsets are reached. Before that, more records may be on their way.
         count = self._count_reached(self._table.tracked_topics)
-        has_passed[:count] |= table.idle or table.ended or times[:count] < table.closing
+        is_open = times[:count] >= table.closing
+        is_idle = table.idle & (times[:count] >= table.closing + self._window_wait_ms)
+        has_passed[:count] |= table.ended | is_idle | ~is_open
         return has_passed
 
     def consume(self, count: int) -> None:

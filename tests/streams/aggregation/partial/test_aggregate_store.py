@@ -92,6 +92,7 @@ def test_keys_that_are_equal_are_one_key() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.old_defaults
 def test_windows_that_begin_together_are_merged_together(monkeypatch: pytest.MonkeyPatch) -> None:
     app = App("test")
     counts = app.stream("words", value=str).group_by("value").window(tumbling(timedelta(seconds=1)))

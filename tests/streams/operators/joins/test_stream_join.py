@@ -174,6 +174,7 @@ def test_a_table_without_windows_retracts_the_results_of_its_old_rows():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("how", ["inner", *only_in_prove("outer")])
+@pytest.mark.old_defaults
 def test_a_window_after_a_self_join_sees_every_result_and_only_its_fields_are_stored(how):
     app = App("app")
     random_ = random.Random(1)
