@@ -174,6 +174,16 @@ NEW_DEFAULTS = (
     ),
     NewDefault(
         since="0.7",
+        part=Part.PROGRAM,
+        key="moldau.output.ahead.ms",
+        old=str(1 << 60),
+        new="3600000",
+        why="A record from a fast clock does not stop the program. Brokers reject timestamps over an hour ahead.",
+        existing="Nothing changes, unless an output topic has a higher `message.timestamp.after.max.ms`.",
+        needs=(EVENT_TIME,),
+    ),
+    NewDefault(
+        since="0.7",
         part=Part.SINK,
         key="moldau.revisions",
         old="ignore",

@@ -19,6 +19,7 @@ from moldau.streams.dsl.windows import Window, milliseconds
 LATE_RECORDS = "moldau.late.records"
 REVISE_MS = "moldau.revise.ms"
 REVISE_BYTES = "moldau.revise.bytes"
+OUTPUT_AHEAD_MS = "moldau.output.ahead.ms"
 FOREVER_MS = 1 << 60
 
 
@@ -80,6 +81,13 @@ class TimeRules:
         False,
         doc="Whether records that are dropped because of their time are written to `APP-late-records`, unless their "
         "input has its own `late_records`.",
+    )
+    output_ahead_ms: int = option(
+        OUTPUT_AHEAD_MS,
+        FOREVER_MS,
+        at_least=0,
+        at_most=FOREVER_MS,
+        doc="An output record whose timestamp is further ahead of the clock gets the current time instead.",
     )
 
     @property

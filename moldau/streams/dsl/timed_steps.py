@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from moldau.streams.dsl.time_rules import Revisions
 from moldau.streams.dsl.topology import AggregationNode, InputNode, OperatorNode, SourceNode, Step
+from moldau.streams.dsl.windowing import aggregation_of
 
 
 def receiver_of(step: Step) -> Step:
@@ -41,6 +42,15 @@ def later_steps(start: Step) -> Iterator[Step]:
 def awaits_idle(start: Step) -> bool:
     """Return whether a step's records reach an operator that must wait until a quiet partition is idle."""
     return any(isinstance(step.what, OperatorNode) and step.what.awaits_idle for step in later_steps(start))
+
+
+def adds_records(step: Step) -> bool:
+    """Return whether a step's records reach an aggregation, a join of streams or `OVER`, without a processor."""
+    receiver = receiver_of(step)
+    if aggregation_of(receiver) is not None or revisions_of(receiver) is not None:
+        return True
+    is_processor = isinstance(receiver.what, OperatorNode) and receiver.what.has_user_state
+    return not is_processor and any(map(adds_records, receiver.next))
 
 
 def longest_revise_ms(source: Step) -> int | None:

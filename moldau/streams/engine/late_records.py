@@ -15,7 +15,7 @@ from moldau.streams.columnar.batch import ORIGIN, STREAM_TIME, TIME, ColumnBatch
 from moldau.streams.columnar.frames import set_columns
 from moldau.streams.dsl.time_rules import Revisions, Timing
 from moldau.streams.dsl.windows import Window
-from moldau.streams.execution.error_handling import LATE, DroppedRecords
+from moldau.streams.execution.error_handling import LATE, REVISED, DroppedRecords
 from moldau.streams.state.time_progress import FUTURE
 
 
@@ -40,3 +40,11 @@ def for_revising_step(name: str, revisions: Revisions, batch: ColumnBatch, rejec
             rejections.missed(name, LATE, frame.get_column(ORIGIN).to_numpy()[is_late])
             frame = frame.filter(~is_late)
     return batch if frame is batch.frame else batch.having(frame)
+
+
+def without_corrections(name: str, batch: ColumnBatch, rejections: DroppedRecords) -> ColumnBatch:
+    """Drop the records with which another program corrects its results, because a step would count them twice."""
+    origins = batch.frame.get_column(ORIGIN).to_numpy()
+    is_correction = np.isin(origins, list(rejections.corrections))
+    rejections.missed(name, REVISED, origins[is_correction])
+    return batch.having(batch.frame.filter(~is_correction))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
@@ -9,6 +10,7 @@ from functools import partial
 from itertools import islice, repeat
 from typing import Any
 
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.json_strings import JSON_STRINGS_HEADER, json_strings_header
 from moldau.streams.columnar.batch import (
     CHANGE,
@@ -25,17 +27,21 @@ from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.json_encoder import json_values
 from moldau.streams.dsl.sinks import TOPIC_END, EncodeNode
 from moldau.streams.dsl.stateless import RouteNode
+from moldau.streams.dsl.time_rules import FOREVER_MS, OUTPUT_AHEAD_MS
 from moldau.streams.dsl.topology import JSON, SinkNode
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.engine.removed_rows import TARGET
 from moldau.streams.engine.topic_formats import TopicFormats, ValueEncoder
 from moldau.streams.errors import Unwritable, WriteFailed
 from moldau.streams.execution.error_handling import BulkWriter, DroppedRecords, Headers, RecordWriter
+from moldau.streams.execution.stream_time import EngineClock
 
 RETRACTION = "moldau.retraction"
 # Outputs omit these headers, because they describe the encoding of the input. For example, a deserializer would use the
 # input's schema id from the header instead of the id in the output's value.
 _INPUT_HEADERS = ("__value_schema_id", JSON_STRINGS_HEADER)
+
+logger = logging.getLogger("moldau.streams")
 
 Diversion = Callable[..., None]  # takes a row's key before its encoding, and then the arguments of a `RecordWriter`
 
@@ -43,8 +49,10 @@ Diversion = Callable[..., None]  # takes a row's key before its encoding, and th
 class SinkWriter:
     """Encodes a task's results and writes them to the output topics."""
 
-    def __init__(self, write: RecordWriter, formats: TopicFormats) -> None:
+    def __init__(self, write: RecordWriter, formats: TopicFormats, clock: EngineClock) -> None:
         self._write = write
+        self._clock = clock
+        self._warnings = LogLimiter(logger)
         self._formats = formats
         self.write_many: BulkWriter | None = None  # a faster equivalent of `write`
         self.ordered: set[str] = set()  # Each task writes to its own partition of these topics.
@@ -99,6 +107,20 @@ class SinkWriter:
         by_topic = {sink.topic: self._formats.encoder(sink) for sink in what.sinks}
         return [by_topic[topic] for topic in batch.frame[TARGET]]
 
+    def _accepted_times(self, times: list[int]) -> list[int]:
+        """Replace the timestamps that are too far ahead for a broker by the current time."""
+        clock = self._clock
+        now_ms = max(clock.now_ms, clock.followed_ms)
+        limit = now_ms + clock.rules.output_ahead_ms
+        if clock.rules.output_ahead_ms == FOREVER_MS or max(times, default=0) <= limit:
+            return times
+        self._warnings.warn(
+            "a result has the timestamp %d, which exceeds %s, so it gets the current time; check its source's clock",
+            max(times),
+            OUTPUT_AHEAD_MS,
+        )
+        return [now_ms if time > limit else time for time in times]
+
     def send(
         self,
         output: SinkNode | RouteNode,
@@ -128,7 +150,7 @@ class SinkWriter:
         values: Sequence[Any] | None = json_values(batch) if output.format == JSON else None
         is_encoded = output.is_encoded or values is not None
         keys = frame[KEY].to_list()
-        times = frame[TIME].to_list()
+        times = self._accepted_times(frame[TIME].to_list())
         written = 0
         is_plain = write is self._write and not tombstones and {HEADERS, CHANGE}.isdisjoint(frame.columns)
         if is_plain and values is not None and isinstance(output, SinkNode) and self.write_many is not None:

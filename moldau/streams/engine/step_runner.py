@@ -81,7 +81,7 @@ from moldau.streams.engine.sink_writer import SinkWriter
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.engine.transforms import Evaluator, attempted, keyed_by_fields, mapped, mapped_records, peeked
 from moldau.streams.execution.error_handling import NULL_VALUE, DroppedRecords, RecordWriter
-from moldau.streams.execution.step_costs import StepCosts
+from moldau.streams.execution.stream_time import EngineClock
 from moldau.streams.tracing.batch_calls import run_step
 
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}")
@@ -99,10 +99,10 @@ class StepRunner:
         write: RecordWriter,
         hand_over: Callable[[Step, ColumnBatch, DroppedRecords], None],
         formats: TopicFormats,
-        costs: StepCosts,
+        clock: EngineClock,
     ) -> None:
-        self._costs = costs
-        self.sinks = SinkWriter(write, formats)
+        self._costs = clock.costs
+        self.sinks = SinkWriter(write, formats, clock)
         self.owners: Owners = 0  # the partitions of the current batch's input records
         self.output: TableOutput | None = None  # If set, it collects the rows of table outputs until the commit.
         self._forward = hand_over

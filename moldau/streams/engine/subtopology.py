@@ -31,12 +31,12 @@ from moldau.streams.columnar.frames import QUERY_ROWS, array_column, constant_co
 from moldau.streams.columnar.owners import Owners, owners_of
 from moldau.streams.dsl.clock_filters import leads_to_clock_filter
 from moldau.streams.dsl.time_rules import Revisions
-from moldau.streams.dsl.timed_steps import awaits_idle, receiver_of, revisions_of
+from moldau.streams.dsl.timed_steps import adds_records, awaits_idle, receiver_of, revisions_of
 from moldau.streams.dsl.topology import AggregationNode, OperatorNode, Step
 from moldau.streams.dsl.windows import Hopping
 from moldau.streams.engine.frontiers import Frontier, flow_name
 from moldau.streams.engine.joins import StreamTableJoin
-from moldau.streams.engine.late_records import for_revising_step
+from moldau.streams.engine.late_records import for_revising_step, without_corrections
 from moldau.streams.engine.missing_fields import MissingFields
 from moldau.streams.engine.operator_traces import note_aggregated
 from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner
@@ -96,7 +96,7 @@ class Subtopology:
         self.formats = formats
         self.root = root
         self.policy = policy
-        self.runner = StepRunner(write, self._forward, formats, policy.clock.costs)
+        self.runner = StepRunner(write, self._forward, formats, policy.clock)
         self.sinks = self.runner.sinks
         # By partition: the time up to which the first step's results had been written at the last commit.
         self.frontiers: dict[int, Frontier] = {}
@@ -112,6 +112,7 @@ class Subtopology:
         self._before_clock: set[Step] = set()  # the steps whose targets need `TimeProgress.read_ms`
         self._patient: set[Step] = set()  # the steps whose targets wait for `idle`, although others do not
         self._revising: dict[Step, Revisions] = {}  # the steps whose targets revise their results for late records
+        self._adding: set[Step] = set()  # the steps whose targets would add another program's correction to its result
         self._places: tuple[Timestamps, Timestamps]
         self._has_places = False
         self._topics: pl.Series | None = None
@@ -131,6 +132,8 @@ class Subtopology:
         is_updated = step.previous is not None and step.previous.is_updating  # Such results are never late.
         if revisions is not None and revisions.timing.rules.revises and not is_updated:
             self._revising[step] = revisions
+        if self.policy.clock.rules.revises and adds_records(step):
+            self._adding.add(step)
 
     @property
     def has_patient_targets(self) -> bool:
@@ -239,6 +242,10 @@ class Subtopology:
         self._missing_fields.look_at(step, batch)
         target = self._targets[step]
         owners = self.runner.owners
+        if rejections.corrections and step in self._adding:
+            batch = without_corrections(receiver_of(step).label, batch, rejections)
+            if not len(batch):
+                return
         if (revisions := self._revising.get(step)) is not None:
             batch = for_revising_step(receiver_of(step).label, revisions, batch, rejections)
             if not len(batch):

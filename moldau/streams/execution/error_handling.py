@@ -251,6 +251,7 @@ class DroppedRecords:
         self.original = original
         self.spans = policy.clock.spans
         self.horizon = UNKNOWN if policy.horizon is None else policy.horizon.time
+        self.corrections: set[int] = set()  # the records that revise or retract a result of another program
         self._policy = policy
         self._counted = np.zeros(count, np.bool_)
         self._reported: set[int] = set()

@@ -43,7 +43,10 @@ def missed_remedy(reason: str, rules: TimeRules, *, is_lookup: bool = False) -> 
     if reason == "future":
         return "to use such records, raise the option ahead of their stream or table"
     if reason == "revised":
-        return "to get fewer revisions, raise grace of the step before it"
+        return (
+            "to get fewer revisions, raise grace of the step that emits them; if that is in another program, "
+            "compute this step there too"
+        )
     if is_lookup:
         return f"to use such records, raise {'grace of the join' if reason == 'late' else 'history of the table'}"
     if not rules.revises and reason == "late":

@@ -11,6 +11,9 @@ If the program does not await quiet partitions, a partition is idle whenever it 
 steps that cannot take back what time causes still wait for `idle`, which then counts from the last advance of the
 stream time. A clock that stands still or jumps back therefore delays no other partition.
 
+If late records revise, a record does not advance the stream time while most of the next records in its batch are much
+earlier. A fast clock in a backlog then neither closes windows nor changes how partitions are interleaved.
+
 A window may close before the timestamps of all partitions have passed its end. A record that arrives then corrects the
 window's result. `TimeProgress` therefore has two times: one from the data alone, and one that includes idle time.
 """
@@ -36,6 +39,7 @@ from moldau.worker.tracing import Tracer
 
 Timestamps = npt.NDArray[np.int64]
 
+_WITNESSES = 15  # how many of the next records decide whether a timestamp is trusted
 REPEAT_MS = 10_000
 # This replaces REPEAT_MS if quiet partitions are not awaited. A process that falls silent then counts as behind.
 HEARTBEAT_MS = 1000
@@ -83,6 +87,11 @@ class EngineClock:
         self.spans = ProgramSpans(tracer, app, limit)
         self.causes = ResultCauses(self.spans, limit)
 
+    def capped(self, timestamps: Timestamps, stream_times: Timestamps) -> Timestamps:
+        """Return the records' timestamps, but their stream times for those that are ahead of the clock."""
+        limit = max(self.now_ms, self.followed_ms) if self.rules.revises else UNKNOWN
+        return np.where(timestamps > limit, np.minimum(timestamps, stream_times), timestamps)
+
     def repeat_round(self, now_ms: int) -> int:
         """Return a number that changes whenever all tasks must resend their stream times.
 
@@ -105,6 +114,7 @@ class StreamTime:
         self._quiet_since_ms: int | None = None
         self._quiet_ms = 0
         self._advanced_ms = UNKNOWN  # when the stream time last advanced, if quiet partitions are not awaited
+        self._highest = UNKNOWN  # the stream time that applies once the partition has been read to its end
         self._drained_at = -1  # the number of the last commit before which the partition was read to its end
 
     def encode(self) -> str:
@@ -112,7 +122,8 @@ class StreamTime:
         if self.shown == UNKNOWN:
             return ""
         quiet_ms = self._earlier_quiet_ms + self._quiet_ms
-        return f"{self.shown}+{quiet_ms}" if quiet_ms else str(self.shown)
+        shown = max(self.shown, self._highest)
+        return f"{shown}+{quiet_ms}" if quiet_ms else str(shown)
 
     def observe(self, timestamps: Timestamps) -> Timestamps:
         """Advance by a batch's timestamps, and return the stream time at each record.
@@ -124,6 +135,11 @@ class StreamTime:
         if running[-1] > self._clock.now_ms:
             future, limit = self._future(timestamps)
             running = np.minimum(np.maximum.accumulate(np.where(future, UNKNOWN, timestamps)), limit)
+        rules = self._clock.rules
+        if rules.revises and self._source.idle_ms is not None and (running - timestamps).max() > rules.grace_ms:
+            self._highest = max(self._highest, int(running[-1]))
+            trusted = np.where(_are_outliers(timestamps, rules.grace_ms), timestamps.min(), timestamps)
+            running = np.minimum(running, np.maximum.accumulate(trusted))
         running = np.maximum(running, self.shown)
         self.observe_past(int(running[-1]))
         return running if future is None else np.where(future, FUTURE, running)
@@ -156,6 +172,8 @@ class StreamTime:
 
     def wait(self, fetched_ms: int) -> None:
         """Note that a fetch at this time has reached the high watermark."""
+        if self._highest > self.shown:
+            self.observe_past(self._highest)
         self._drained_at = self._clock.commits
         if self._quiet_since_ms is None:
             self._quiet_since_ms = max(fetched_ms, self._advanced_ms)
@@ -191,3 +209,12 @@ class StreamTime:
             if idle_ms is not None and self._quiet_ms >= idle_ms:
                 return TimeProgress(self.shown, self.shown + self._earlier_quiet_ms + self._quiet_ms, idle=True)
         return TimeProgress(self.shown, self.shown)
+
+
+def _are_outliers(timestamps: Timestamps, grace_ms: int) -> npt.NDArray[np.bool_]:
+    """Return a mask of the timestamps that are later than most of the next ones, by more than the grace."""
+    votes = np.zeros(len(timestamps), np.int8)
+    earliest = timestamps - grace_ms
+    for distance in range(1, min(_WITNESSES + 1, len(timestamps))):
+        votes[:-distance] += (timestamps[distance:] < earliest[:-distance]) * np.int8(2) - 1
+    return votes > 0

@@ -37,11 +37,12 @@ from moldau.streams.operators.processor_context import CallContext
 from moldau.streams.operators.sorting_buffer import SortingBuffer
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.processor_state import EVENT_TIMERS, EXPIRIES, NEVER, WALL_TIMERS, KeyState, ProcessorStates
-from moldau.streams.state.time_progress import FUTURE, UNKNOWN, TimeProgress
+from moldau.streams.state.time_progress import FUTURE, UNKNOWN, TimeProgress, combined_progress
 from moldau.worker.user_code import sync_result
 
 _LOADED_KEYS = 4096
 _DECODED_ROWS = 1024  # This many rows are decoded at once, so that they stay in the CPU cache until they are used.
+_SLOW_CLOCK_MS = 60_000  # A partition that was read to its end delays the timers of live input at most this long.
 _NO_ROWS = pl.DataFrame()
 
 _Record = tuple[Any, int, int]  # a value, its timestamp and its stream time
@@ -139,6 +140,7 @@ class ProcessOperator(Operator[ProcessorPartition]):
     ) -> list[TimeProgress]:
         """Run the user's processor on pending records and due timers, and return the outputs' time progress."""
         self._ctx.now = now_ms
+        progress = _without_slow_clocks(progress, now_ms) if self._by_key else progress
         if self._node.grace_ms or any(partition.sorting.next_time != FUTURE for partition in states.values()):
             progress = _delayed(progress, self._node.grace_ms)
             inputs = self._sorted(states, inputs, progress.combined.closing)
@@ -172,7 +174,7 @@ class ProcessOperator(Operator[ProcessorPartition]):
         """Hold the new rows, and return the rows up to a time in the order of their timestamps."""
         for rows in inputs:
             for owner, _, frame in rows._replace(senders=0).frames():
-                states[owner].sorting.add(rows.input, frame)
+                states[owner].sorting.add(rows.input, frame, self._context.clock)
         taken = ((number, partition.sorting.take(until)) for number, partition in states.items())
         return [InputRows(input, frame, number, 0) for number, frames in taken for input, frame in frames]
 
@@ -448,6 +450,21 @@ class ProcessOperator(Operator[ProcessorPartition]):
             if entry.expires <= until:
                 entry.state = None
         return len(due)
+
+
+def _without_slow_clocks(progress: InputProgress, now_ms: int) -> InputProgress:
+    """Treat a sender as idle if it was read to its end, but its time is far behind although others are current."""
+    current = now_ms - _SLOW_CLOCK_MS
+    slow = {
+        sender: sent._replace(idle=True)
+        for sender, sent in progress.senders.items()
+        if sent.drained and not sent.idle and UNKNOWN < sent.closing < current
+    }
+    if not (slow and progress.is_complete and any(sent.closing >= current for sent in progress.senders.values())):
+        return progress
+    senders = {**progress.senders, **slow}
+    closing = max(progress.combined.closing, combined_progress(senders.values()).closing)
+    return progress._replace(senders=senders, combined=progress.combined._replace(closing=closing))
 
 
 def _delayed(progress: InputProgress, grace_ms: int) -> InputProgress:

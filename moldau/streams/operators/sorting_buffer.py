@@ -14,6 +14,7 @@ import polars as pl
 from moldau.streams.columnar.batch import STREAM_TIME, TIME, concat_rows
 from moldau.streams.columnar.frames import constant_column, drop_columns, set_columns, take_rows
 from moldau.streams.columnar.grouping import sort_order
+from moldau.streams.execution.stream_time import EngineClock
 from moldau.streams.state.keyed_store import KeyedStore, key_time, time_key
 from moldau.streams.state.sorted_rows import CODE, SEQUENCE, Chunk, ChunkCache, SortedRows, in_order
 from moldau.streams.state.time_progress import FUTURE
@@ -36,11 +37,11 @@ class SortingBuffer:
         """The time of the first waiting row, or FUTURE."""
         return min((info.first_code for info in self._rows.chunks.values()), default=FUTURE)
 
-    def add(self, input: int, frame: pl.DataFrame) -> None:
+    def add(self, input: int, frame: pl.DataFrame, clock: EngineClock) -> None:
         """Hold some rows of an input. A timestamp that is ahead of the clock counts as the row's stream time."""
         first = key_time(self._store.get(_NEXT_NUMBER) or time_key(0))
         self._store.put(_NEXT_NUMBER, time_key(first + frame.height))
-        codes = pl.Series(CODE, np.minimum(frame[TIME].to_numpy(), frame[STREAM_TIME].to_numpy()))
+        codes = pl.Series(CODE, clock.capped(frame[TIME].to_numpy(), frame[STREAM_TIME].to_numpy()))
         numbers = pl.Series(SEQUENCE, np.arange(first, first + frame.height))
         rows = frame.hstack([codes, numbers, constant_column(_INPUT, input, pl.Int64, frame.height)])
         self._rows.add(Chunk.of(in_order(rows)))

@@ -28,6 +28,7 @@ from moldau.client.producer.direct_producer import compression_of
 from moldau.client.producer.open_batch import RecordTuple, encode_headers
 from moldau.core.base.errors import InvariantBroken, MoldauError
 from moldau.streams.columnar.binary import ByteStrings, as_list, count_of
+from moldau.streams.dsl.time_rules import OUTPUT_AHEAD_MS
 from moldau.streams.errors import Unwritable, WriteFailed
 from moldau.streams.execution.error_handling import Headers, OffsetCallback
 from moldau.streams.runtime.changelog_buffer import ChangelogBuffer
@@ -339,6 +340,8 @@ class TransactionalWriter:
         self.counts[topic] -= 1
         if "size too large" in reason:  # librdkafka uses this text for both the client's and the broker's limit
             reason += " (raise the program's message.max.bytes, or the topic's max.message.bytes)"
+        elif "Invalid timestamp" in reason:
+            reason += f" (if its source's clock is fast, set {OUTPUT_AHEAD_MS} to the topic's limit)"
         return Unwritable(f"topic {topic} rejects the record: {reason}")
 
     def take_timestamps(self) -> dict[str, int | None]:

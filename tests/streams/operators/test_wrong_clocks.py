@@ -119,3 +119,59 @@ def test_a_session_is_a_revision_if_it_covers_one_that_the_processor_has_receive
     covers = [any(new.start <= old.start < new.end for old in seen[:at]) for at, new in enumerate(seen)]
     assert [visit.is_revision for visit in seen] == covers
     assert len(set(covers)) == 2
+
+
+def test_a_fast_record_in_a_backlog_does_not_delay_the_rest_of_its_partition():
+    app = App("app")
+    events(app).group_by("k").process("order", lambda row, ctx: ctx.emit(row.id), value=int).to("o")
+    driver = TestDriver(app, now_ms=NOW, strict_clock=True, partitions=3)
+    for number in range(60):
+        if number == 9:
+            driver.put("a", Event(-1, "fast", 1, START + HOUR), partition=0)
+        driver.put("a", Event(number, "a", 1, START + number * SECOND), partition=number % 3)
+    driver.run()
+    assert [record.json() for record in driver.read("o") if record.key == b"a"] == list(range(60))
+
+
+def test_the_time_of_an_untrusted_record_applies_at_the_end_of_the_input():
+    app = App("app")
+    JOBS["tumbling"].build(app)
+    rows = [Event(0, "a", 1, START + MINUTE), Event(1, "reset", 1, 0), Event(2, "reset", 1, 1)]
+    assert {row["k"] for row in backlog(app, rows)} == {"a", "reset"}
+
+
+def test_the_grace_of_a_processor_sorts_a_record_that_is_ahead_of_the_next_ones():
+    app = App("app")
+    keys = events(app).group_by("k")
+    keys.process("order", lambda row, ctx: ctx.emit(row.id), value=int, grace=timedelta(minutes=1)).to("o")
+    rows = [Event(second, "a", 1, START + second * SECOND) for second in (0, 40, 1, 2, 3, 41)]
+    assert backlog(app, rows) == [0, 1, 2, 3, 40, 41]
+
+
+@pytest.mark.parametrize("lag_ms", [HOUR, NOW - DAY])
+def test_a_slow_clock_that_is_alone_on_its_partition_delays_no_other_timer(lag_ms):
+    def on_record(_, ctx):
+        if ctx.key == "silent":
+            ctx.set_timer(ctx.time + 3 * SECOND)
+
+    app = App("app")
+    events(app).group_by("k").process("alarms", on_record, on_timer=lambda ctx: ctx.emit(ctx.key), value=str).to("o")
+    driver = TestDriver(app, now_ms=NOW, strict_clock=True, partitions=2)
+    driver.put("a", Event(0, "silent", 1, NOW), partition=0)
+    for second in range(5):
+        assert driver.read("o") == [] or second > 3
+        driver.now_ms = NOW + second * SECOND
+        driver.put("a", Event(0, "slow", 1, driver.now_ms - lag_ms), partition=1)
+        driver.send("a", Event(0, "healthy", 1, driver.now_ms), partition=0)
+    assert [record.value for record in driver._log("o")[0] + driver._log("o")[1]] == [b"silent"]
+
+
+@pytest.mark.parametrize(("defaults", "written"), [("0.6", NOW + 2 * HOUR), ("0.7", NOW)])
+def test_a_result_gets_no_timestamp_that_a_broker_would_reject(defaults, written):
+    app = App("app", defaults=defaults)
+    events(app).to("o")
+    driver = TestDriver(app, now_ms=NOW, strict_clock=True)
+    for time in NOW + HOUR, NOW + 2 * HOUR:
+        driver.put("a", Event(0, "a", 1, time))
+    driver.run()
+    assert [record.timestamp for record in driver.read("o")] == [NOW + HOUR, written]

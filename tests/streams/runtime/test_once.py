@@ -109,6 +109,7 @@ def test_it_does_not_commit_between_the_partitions_of_its_own_transaction(
 
 
 @pytest.mark.slow
+@pytest.mark.old_defaults
 def test_it_ends_with_a_summary_of_its_dropped_records(
     tmp_path: Path,
     caplog: pytest.LogCaptureFixture,
@@ -130,7 +131,8 @@ def test_it_ends_with_a_summary_of_its_dropped_records(
         app.run(http="", once=True)
         app.run(http="", once=True)  # drops nothing
     assert [text for _, level, text in caplog.record_tuples if level == logging.WARNING and "dropped" in text] == [
-        "test dropped records: 1 broken (it cannot be decoded, processed or written); 2 late (its grace had passed)"
+        "test dropped records: 1 broken (it cannot be decoded, processed or written); "
+        "2 late (it came after its result was final)"
     ]
     assert [text for text in capsys.readouterr().err.splitlines() if "records read" in text] == [
         "test: records read 4 (views: 4), written 0, dropped 3 (broken: 1, late: 2)",

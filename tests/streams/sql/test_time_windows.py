@@ -90,6 +90,7 @@ def test_sessions_are_exact_in_microseconds(commit_every):
         assert 2 < assert_same_rows(db, TOTALS.format(SESSIONS), rows) < 30
 
 
+@pytest.mark.old_defaults
 def test_a_record_that_misses_some_of_its_windows_is_reported_once(caplog):
     driver = TestDriver(view_app(TOTALS.format("hop(bids, placed, INTERVAL 1 MINUTE, INTERVAL 1 HOUR)")))
     for second, warnings in (65, 0), (59, 0), (90, 0), (61, 0), (59, 1), (58, 1):

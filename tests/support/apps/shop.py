@@ -27,7 +27,7 @@ class City(msgspec.Struct):
     country: str
 
 
-sales = App("sales")
+sales = App("sales", settings={"moldau.late.records": "drop", "moldau.grace.ms": "0"})  # One order must be late.
 _orders = sales.stream("orders", value=Order, timestamp="time", dead_letters="orders-dead", idle=None)
 _by_city = _orders.group_by("city").window(tumbling(timedelta(minutes=1)), keep=timedelta(days=1))
 _by_city.aggregate("by-city", n=streams.count(), total=streams.sum("amount"), last=streams.max("time")).to("totals")

@@ -26,6 +26,10 @@ from moldau.streams.engine.sources.source_records import ConvertedRecords, Plain
 from moldau.streams.engine.topic_formats import TopicFormats
 
 BATCH_MIN = 256  # Fewer rows than this are converted one by one.
+_CORRECTS = (
+    "the record corrects an earlier result, so its table needs a primary key that equals the record's key. Otherwise "
+    "compute the view in the program that writes this topic"
+)
 
 
 class AppendedRows(PlainRecords):
@@ -33,10 +37,10 @@ class AppendedRows(PlainRecords):
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
         """Convert the records of a SQL table without a primary key, and reject corrections of earlier results."""
-        if not (corrections := _with_header(records, RETRACTION) | _with_header(records, REVISION)):
+        if not (corrections := corrections_in(records)):
             return super().convert(records, reject)
         for index in sorted(corrections):
-            reject(index, ValueError("the record corrects an earlier result, so its table needs a primary key"))
+            reject(index, ValueError(_CORRECTS))
         kept = [index for index in range(len(records)) if index not in corrections]
         converted, indexes, _ = super().convert(records.only(kept), lambda at, error: reject(kept[at], error))
         return ConvertedRecords(converted, kept if indexes is None else [kept[at] for at in indexes])
@@ -125,6 +129,11 @@ class RowsWithKeys:
 
 def _raw_key(data: bytes) -> Payload:
     return msgspec.Raw(data), UNKNOWN_TYPE
+
+
+def corrections_in(records: RecordColumns) -> set[int]:
+    """Return the indexes of the records with which a program revises or retracts an earlier result."""
+    return _with_header(records, RETRACTION) | _with_header(records, REVISION)
 
 
 def _with_header(records: RecordColumns, name: str) -> set[int]:

@@ -154,7 +154,7 @@ class LookupPartition(PartitionState):
     def has_passed(self, table: TimeProgress, times: Numbers) -> Flags:
         """Return a mask of the records whose table row can no longer be changed by the table's input streams.
 
-        `times` has the lower of timestamp and stream time, for the first records of the waiting queue.
+        `times` has the result of `EngineClock.capped`, for the first records of the waiting queue.
         """
         # If the history of row versions is half full, stop waiting for idle partitions. In a long replay, the history
         # would otherwise overflow before the end offsets are reached.

@@ -108,7 +108,7 @@ class Lookup(Operator[Partition]):
         while peeked := peek_queues(((at, state.waiting, state.candidates) for at, state in waiting.items()), most):
             frame, spans = peeked
             states = dict(waiting)
-            times = _lower_times(frame)
+            times = self._times(frame)
             keys = frame[GROUP_KEY].to_list()
             ready: list[Span] = []
             is_ready = np.ones(frame.height, np.bool_)
@@ -133,11 +133,15 @@ class Lookup(Operator[Partition]):
         Return the number of records examined. `most` limits the batch size.
         """
         frame = state.waiting.peek(min(state.unsorted, most))
-        is_ready = state.has_passed(table, _lower_times(frame))
+        is_ready = state.has_passed(table, self._times(frame))
         if count := int(is_ready.sum()):
             self._join({partition: state}, frame.filter(is_ready), [(partition, 0, count)])
         state.requeue(frame.height, frame.filter(~is_ready))
         return frame.height
+
+    def _times(self, frame: pl.DataFrame) -> Numbers:
+        """Return the times that the table must reach before the records are joined."""
+        return self._context.clock.capped(frame[TIME].to_numpy(), frame[STREAM_TIME].to_numpy())
 
     def _join(self, states: Mapping[int, Partition], frame: pl.DataFrame, spans: Sequence[Span]) -> None:
         """Look up the row of each record, and emit the results."""
@@ -180,9 +184,3 @@ class TableLookupOperator(Lookup[LookupPartition]):
 
     def open(self, context: OperatorContext) -> LookupPartition:
         return LookupPartition(self._node, context)
-
-
-def _lower_times(frame: pl.DataFrame) -> Numbers:
-    """Return the lower of each record's timestamp and stream time."""
-    times: Numbers = np.minimum(frame[TIME].to_numpy(), frame[STREAM_TIME].to_numpy())
-    return times

@@ -39,6 +39,7 @@ def driver() -> TestDriver:
 
 
 @pytest.mark.slow
+@pytest.mark.old_defaults
 def test_a_view_returns_windows_and_rows_in_python(driver: TestDriver) -> None:
     view = driver.app.view("by-page")  # type: ignore[attr-defined]
     assert (view.windows(), view.closed()) == ([0, 1000], 0)

@@ -15,6 +15,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("error:.*grows withou
     ("columns", "time", "source"),
     [("s TEXT, n BIGINT AS s, ms GENERATED ALWAYS AS (n * 1000)", "ms", "s"), ("m STRUCT(ms BIGINT)", "m.ms", "m")],
 )
+@pytest.mark.old_defaults
 def test_windows_close_by_the_computed_time(columns, time, source):
     app = App("shop")
     app.sql(f"""CREATE TABLE t ({columns}) WITH (timestamp = '{time}', errors = 'skip');

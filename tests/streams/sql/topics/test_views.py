@@ -107,6 +107,7 @@ def test_a_windowed_view_without_a_key_retracts_a_corrected_row():
 
 
 @pytest.mark.parametrize("rest", ["FROM t GROUP BY k", WINDOWS])
+@pytest.mark.old_defaults
 def test_an_edited_view_is_rebuilt(rest):
     driver = TestDriver(program(f"SELECT k, count(*) AS n {rest}"), now_ms=NOW)
     send(driver, ("a", 0), ("a", 1), ("b", MINUTE))
