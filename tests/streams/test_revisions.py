@@ -324,7 +324,7 @@ def test_a_lookup_waits_for_the_grace_of_a_window_unless_the_table_is_far_behind
 @pytest.mark.parametrize("header", ["moldau.revision", "moldau.retraction"])
 def test_a_second_program_does_not_add_a_correction_to_the_first_result(header):
     app = App("app")
-    results = views(app)
+    results = views(app, late_records="late")
     results.merge(app.stream("more", value=View)).group_by("page").aggregate("totals", n=count()).to("totals")
     seen = results.group_by("page").process("each", lambda view, ctx: ctx.emit(view), value=View)
     seen.group_by("page").aggregate("seen", n=count()).to("seen")
@@ -332,5 +332,5 @@ def test_a_second_program_does_not_add_a_correction_to_the_first_result(header):
     driver = driver_of(app)
     send_at(driver, 0)
     send_at(driver, 1, headers={header: "1"})
-    assert [len(driver.read(topic)) for topic in ("totals", "seen", "copy", "app-late-records")] == [1, 2, 2, 1]
+    assert [len(driver.read(topic)) for topic in ("totals", "seen", "copy", "late")] == [1, 2, 2, 1]
     assert driver.dropped == {"revised": 1}
