@@ -53,11 +53,11 @@ class LookupPartition(PartitionState):
         self._rows = plain if self._timelines is None else self._timelines.history
         self._warning = HistoryWarning(node.name, node.history_rows)
         self._table = context.plan.inputs[RIGHT]
-        # A table's windows wait for their grace although its input is idle. Records wait for the windows that have
-        # ended this long before them. If the table's time is further behind, waiting would not help.
+        # A table's windows wait for their grace although its input is idle or has ended. Records wait for the windows
+        # that have ended this long before them. If the table's time is further behind, waiting would not help.
         self._window_wait_ms = 0
         if not context.clock.rules.awaits_quiet and (windows := revisions_before(self._table.step)):
-            self._window_wait_ms = windows.timing.grace_ms + _CLOCK_LAG_MS
+            self._window_wait_ms = windows.timing.grace_ms + (0 if context.clock.once else _CLOCK_LAG_MS)
         stored = context.store.get(_TIMES_KEY)
         self._times: dict[int, int] = msgspec.msgpack.decode(stored) if stored else {}
         # Waiting records are joined only after the table has been read far enough. Each entry has a batch's record
@@ -162,9 +162,8 @@ class LookupPartition(PartitionState):
         has_passed: Flags = times < (table.closing if is_full else table.shown)
         # An input counts as idle only once its end offsets are reached. Before that, more records may be on their way.
         count = self._count_reached(self._table.tracked_topics)
-        is_open = times[:count] >= table.closing
-        is_idle = table.idle & (times[:count] >= table.closing + self._window_wait_ms)
-        has_passed[:count] |= table.ended | is_idle | ~is_open
+        is_far_behind = times[:count] >= table.closing + self._window_wait_ms
+        has_passed[:count] |= (times[:count] < table.closing) | (is_far_behind & (table.idle or table.ended))
         return has_passed
 
     def consume(self, count: int) -> None:
