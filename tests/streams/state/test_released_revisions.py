@@ -1,7 +1,8 @@
 """State that 0.7 keeps for revisions can be continued.
 
 The sample has the topics and the committed offsets of `program`, after `send_first_records`. It holds horizons in a
-checkpoint and in offset metadata, outranked rows, a processor's sorted records, and the sizes of `OVER`.
+checkpoint and in offset metadata, outranked rows, a processor's sorted records, the sizes of `OVER`, the timestamp of a
+remembered id, and the mark of a retracted session.
 """
 
 import json
@@ -39,6 +40,10 @@ def program():
     first.group_by("item").window(session(MINUTE)).aggregate("visits", n=count()).to("visits")
     first.over("before", {"last": lag("amount")}, order_by=[record_timestamp()]).select("amount", "last").to("before")
     first.group_by("item").process("sorted", in_order, state=int, value=list, grace=MINUTE).to("sorted")
+    calls = app.stream("calls", value=Sale, timestamp="at")
+    calls.deduplicate("amount", within=MINUTE).to("distinct")
+    talks = calls.group_by("item").window(session(MINUTE)).aggregate("talks", n=count()).group_by("item")
+    talks.process("alerts", lambda row, ctx: ctx.emit([row.n, ctx.is_revision]), value=list).to("alerts")
     return app
 
 
@@ -51,6 +56,10 @@ def send_first_records(driver):
         driver.put("sales", Sale(item, item, NOW))
     driver.advance(10 * MINUTE)
     driver.send("sales", Sale(0, 7, driver.now_ms))
+    for batch in [(1, 150), (2, 0)], [(1, 100), (1, 45), (2, 200)]:
+        for item, seconds_ago in batch:
+            driver.put("calls", Sale(item, seconds_ago, driver.now_ms - 1000 * seconds_ago))
+        driver.run()
 
 
 def test_state_for_revisions_continues():
@@ -66,6 +75,7 @@ def test_state_for_revisions_continues():
     driver.put("sales", Sale(1099, -1099, NOW))
     driver.put("sales", Sale(0, 5, NOW - 1))
     driver.put("sales", Sale(1, 1, NOW - 72 * HOUR_MS))
+    driver.put("calls", Sale(3, 200, driver.now_ms - 200_000))
     driver.advance(10 * MINUTE)
 
     def results(topic, *fields):
@@ -76,4 +86,5 @@ def test_state_for_revisions_continues():
     assert results("visits", "window_start", "n") == [[NOW - 1, 2], [NOW + 600_000, 1]]
     assert results("before", "amount", "last") == [[5, -12], [0, 5], [7, 0]]
     assert results("sorted", 0, 1) == [[5, True], [7, False]]
-    assert driver.dropped == {"late": 1}
+    assert [3, True] in results("alerts", 0, 1)
+    assert driver.dropped == {"late": 1, "duplicate": 1}
