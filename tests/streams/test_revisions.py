@@ -10,7 +10,7 @@ from random import Random
 import msgspec
 import pytest
 
-from moldau.streams import App, TestDriver, count, count_distinct, hopping, session, sum, top, tumbling
+from moldau.streams import App, TestDriver, count, count_distinct, hopping, last, session, sum, top, tumbling
 from moldau.streams.runtime.status import described
 
 SECOND = 1000
@@ -334,3 +334,18 @@ def test_a_second_program_does_not_add_a_correction_to_the_first_result(header):
     send_at(driver, 1, headers={header: "1"})
     assert [len(driver.read(topic)) for topic in ("totals", "seen", "copy", "late")] == [1, 2, 2, 1]
     assert driver.dropped == {"revised": 1}
+
+
+def test_a_second_program_applies_revisions_with_last():
+    first = App("first")
+    counts(first).to("counts")
+    second = App("second")
+    results = second.stream(
+        "counts", value=msgspec.defstruct("Count", [("page", str), ("window_start", int), ("n", int)])
+    )
+    latest = results.group_by("page", "window_start").aggregate("latest", n=last("n"))
+    latest.group_by("page").aggregate("totals", n=sum("n")).to("totals")
+    driver = driver_of(second)
+    for record in revise_once(first).read("counts"):
+        driver.send("counts", record.value, key=record.key, at=record.timestamp, headers=dict(record.headers))
+    assert ([record.json()["n"] for record in driver.read("totals")], driver.dropped) == ([1, 2], {})

@@ -44,13 +44,20 @@ def awaits_idle(start: Step) -> bool:
     return any(isinstance(step.what, OperatorNode) and step.what.awaits_idle for step in later_steps(start))
 
 
-def adds_records(step: Step) -> bool:
-    """Return whether a step's records reach an aggregation, a join of streams or `OVER`, without a processor."""
+def combining_steps(step: Step) -> Iterator[Step]:
+    """Yield the first aggregations, joins of streams and `OVER` that a step's records reach without a processor."""
     receiver = receiver_of(step)
     if aggregation_of(receiver) is not None or revisions_of(receiver) is not None:
-        return True
-    is_processor = isinstance(receiver.what, OperatorNode) and receiver.what.has_user_state
-    return not is_processor and any(map(adds_records, receiver.next))
+        yield receiver
+    elif not (isinstance(receiver.what, OperatorNode) and receiver.what.has_user_state):
+        for following in receiver.next:
+            yield from combining_steps(following)
+
+
+def keeps_last_values(step: Step) -> bool:
+    """Return whether a step is an aggregation in which a later record replaces the values of an earlier one."""
+    what = aggregation_of(step)
+    return what is not None and all(each.kind == "last" and each.n is None for each in what.aggregates.values())
 
 
 def longest_revise_ms(source: Step) -> int | None:

@@ -42,9 +42,9 @@ def for_revising_step(name: str, revisions: Revisions, batch: ColumnBatch, rejec
     return batch if frame is batch.frame else batch.having(frame)
 
 
-def without_corrections(name: str, batch: ColumnBatch, rejections: DroppedRecords) -> ColumnBatch:
+def without_corrections(name: str, batch: ColumnBatch, places: set[int], rejections: DroppedRecords) -> ColumnBatch:
     """Drop the records with which another program corrects its results, because a step would count them twice."""
     origins = batch.frame.get_column(ORIGIN).to_numpy()
-    is_correction = np.isin(origins, list(rejections.corrections))
+    is_correction = np.isin(origins, list(places))
     rejections.missed(name, REVISED, origins[is_correction])
     return batch.having(batch.frame.filter(~is_correction))

@@ -31,7 +31,7 @@ from moldau.streams.columnar.frames import QUERY_ROWS, array_column, constant_co
 from moldau.streams.columnar.owners import Owners, owners_of
 from moldau.streams.dsl.clock_filters import leads_to_clock_filter
 from moldau.streams.dsl.time_rules import Revisions
-from moldau.streams.dsl.timed_steps import adds_records, awaits_idle, receiver_of, revisions_of
+from moldau.streams.dsl.timed_steps import awaits_idle, combining_steps, keeps_last_values, receiver_of, revisions_of
 from moldau.streams.dsl.topology import AggregationNode, OperatorNode, Step
 from moldau.streams.dsl.windows import Hopping
 from moldau.streams.engine.frontiers import Frontier, flow_name
@@ -112,7 +112,8 @@ class Subtopology:
         self._before_clock: set[Step] = set()  # the steps whose targets need `TimeProgress.read_ms`
         self._patient: set[Step] = set()  # the steps whose targets wait for `idle`, although others do not
         self._revising: dict[Step, Revisions] = {}  # the steps whose targets revise their results for late records
-        self._adding: set[Step] = set()  # the steps whose targets would add another program's correction to its result
+        # The steps whose targets would count another program's corrections, and whether they can apply its revisions.
+        self._combining: dict[Step, bool] = {}
         self._places: tuple[Timestamps, Timestamps]
         self._has_places = False
         self._topics: pl.Series | None = None
@@ -132,8 +133,8 @@ class Subtopology:
         is_updated = step.previous is not None and step.previous.is_updating  # Such results are never late.
         if revisions is not None and revisions.timing.rules.revises and not is_updated:
             self._revising[step] = revisions
-        if self.policy.clock.rules.revises and adds_records(step):
-            self._adding.add(step)
+        if self.policy.clock.rules.revises and (combining := list(combining_steps(step))):
+            self._combining[step] = all(map(keeps_last_values, combining))
 
     @property
     def has_patient_targets(self) -> bool:
@@ -242,8 +243,9 @@ class Subtopology:
         self._missing_fields.look_at(step, batch)
         target = self._targets[step]
         owners = self.runner.owners
-        if rejections.corrections and step in self._adding:
-            batch = without_corrections(receiver_of(step).label, batch, rejections)
+        if (rejections.revisions or rejections.retractions) and step in self._combining:
+            places = rejections.retractions | (set() if self._combining[step] else rejections.revisions)
+            batch = without_corrections(receiver_of(step).label, batch, places, rejections)
             if not len(batch):
                 return
         if (revisions := self._revising.get(step)) is not None:

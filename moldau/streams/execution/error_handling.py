@@ -251,7 +251,9 @@ class DroppedRecords:
         self.original = original
         self.spans = policy.clock.spans
         self.horizon = UNKNOWN if policy.horizon is None else policy.horizon.time
-        self.corrections: set[int] = set()  # the records that revise or retract a result of another program
+        # The indexes of the records that correct a result of another program.
+        self.revisions: set[int] = set()
+        self.retractions: set[int] = set()
         self._policy = policy
         self._counted = np.zeros(count, np.bool_)
         self._reported: set[int] = set()

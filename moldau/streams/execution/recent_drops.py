@@ -45,7 +45,7 @@ def missed_remedy(reason: str, rules: TimeRules, *, is_lookup: bool = False) -> 
     if reason == "revised":
         return (
             "to get fewer revisions, raise grace of the step that emits them; if that is in another program, "
-            "compute this step there too"
+            "compute this step there too, or first group by key and window_start and aggregate with last()"
         )
     if is_lookup:
         return f"to use such records, raise {'grace of the join' if reason == 'late' else 'history of the table'}"

@@ -37,7 +37,7 @@ class AppendedRows(PlainRecords):
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
         """Convert the records of a SQL table without a primary key, and reject corrections of earlier results."""
-        if not (corrections := corrections_in(records)):
+        if not (corrections := set.union(*corrections_in(records))):
             return super().convert(records, reject)
         for index in sorted(corrections):
             reject(index, ValueError(_CORRECTS))
@@ -131,9 +131,9 @@ def _raw_key(data: bytes) -> Payload:
     return msgspec.Raw(data), UNKNOWN_TYPE
 
 
-def corrections_in(records: RecordColumns) -> set[int]:
-    """Return the indexes of the records with which a program revises or retracts an earlier result."""
-    return _with_header(records, RETRACTION) | _with_header(records, REVISION)
+def corrections_in(records: RecordColumns) -> tuple[set[int], set[int]]:
+    """Return the indexes of the records with which a program revises an earlier result, and of its retractions."""
+    return _with_header(records, REVISION), _with_header(records, RETRACTION)
 
 
 def _with_header(records: RecordColumns, name: str) -> set[int]:

@@ -126,7 +126,7 @@ class StreamReader:
         """Decode converted records, and run the stream's steps on them."""
         rejections = DroppedRecords(self.flow.policy, len(records), original)
         if self.flow.policy.clock.rules.revises and not self.flow.root.is_updating:
-            rejections.corrections = corrections_in(records)
+            rejections.revisions, rejections.retractions = corrections_in(records)
         if next(self._samples) and not self.flow.policy.source.changes:
             for data in records.values_at([0, len(records) - 1]):
                 self.flow.formats.check_fields(self.flow.policy.source, self.flow.root.value, data)
