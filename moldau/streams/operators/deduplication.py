@@ -19,7 +19,7 @@ from moldau.streams.columnar.owners import with_tasks
 from moldau.streams.dsl.merging import DeduplicationNode
 from moldau.streams.execution.input_rows import InputRows
 from moldau.streams.execution.operator import GROUP_KEY, InputProgress, Operator, OperatorContext, StepContext
-from moldau.streams.operators.ordered_buffer import OrderedBuffer, OrderedInput
+from moldau.streams.operators.ordered_buffer import OrderedBuffer, OrderedInput, awaits_quiet
 from moldau.streams.state.keyed_store import key_time, time_key
 from moldau.streams.state.time_progress import FUTURE, UNKNOWN, TimeProgress
 
@@ -60,7 +60,7 @@ class DeduplicationOperator(Operator["SeenIds"]):
         ids = frame[GROUP_KEY].to_list()
         times = rows.times.tolist()
         # Comparing the records' own timestamps keeps one wrong clock from affecting the other ids.
-        own = times if self._context.clock.rules.awaits_quiet else frame[TIME].to_list()
+        own = times if awaits_quiet(self._context) else frame[TIME].to_list()
         is_first = []
         for partition, start, stop in rows.spans:
             is_first += states[partition].remember(ids[start:stop], times[start:stop], own[start:stop])

@@ -61,7 +61,7 @@ class OrderedBuffer(PartitionState):
         self.queues: dict[QueueId, RowQueue] = {
             _NAME.unpack(name): RowQueue(self.store, name) for name in RowQueue.names(self.store)
         }
-        self.awaits_quiet = context.clock.rules.awaits_quiet
+        self.awaits_quiet = awaits_quiet(context)
         self.interleaved = _interleaved_inputs(context.plan)
         self._runs = {(input, partition): run for input, partition, run in sorted(self.queues)}
 
@@ -233,6 +233,11 @@ class OrderedInput:
             self._origins = self._origins[order]
         inputs = np.array([name[0] for name, _, _ in heads])[self._origins]
         return OrderedRows(gathered(ranges, order), times, inputs, spans)
+
+
+def awaits_quiet(context: StepContext) -> bool:
+    """Return whether a step waits for quiet partitions. It then follows only stream time, which the data decide."""
+    return context.clock.rules.awaits_quiet or not context.has_idleness
 
 
 def _interleaved_inputs(plan: OperatorPlan) -> set[int]:

@@ -32,7 +32,7 @@ from moldau.streams.execution.input_rows import InputRows
 from moldau.streams.execution.operator import GROUP_KEY, VALUE, InputProgress, Operator, OperatorContext, StepContext
 from moldau.streams.execution.step_kind import Traits, ValueForm
 from moldau.streams.execution.table_queries import QueryableStates
-from moldau.streams.operators.ordered_buffer import OrderedBuffer, OrderedInput, OrderedRows, input_values
+from moldau.streams.operators.ordered_buffer import OrderedBuffer, OrderedInput, OrderedRows, awaits_quiet, input_values
 from moldau.streams.operators.processor_context import CallContext
 from moldau.streams.operators.sorting_buffer import SortingBuffer
 from moldau.streams.state.keyed_store import KeyedStore
@@ -110,7 +110,7 @@ class ProcessOperator(Operator[ProcessorPartition]):
         # `_most` is the limit on the timers that one call of `_work` may fire, and `_fired` counts them.
         self._most = self._fired = 0
         self._timers_until = NEVER  # Later timers wait for a quiet partition to become idle.
-        self._by_key = not context.clock.rules.awaits_quiet
+        self._by_key = not awaits_quiet(context)
         self._backlog_until = NEVER  # Later timers and expiries wait until the sources were read to their ends.
         # The inputs whose senders report whether they were read to their ends.
         self._source_inputs = {
