@@ -37,6 +37,7 @@ class Row(msgspec.Struct):
 def run(
     app: App, rows: list[Row], directory: Path, settings: dict[str, str], output_configs: dict[str, str] | None = None
 ) -> dict[str, list[Record]]:
+    settings = {"moldau.output.ahead.ms": str(1 << 60), **settings}  # The broker must see timestamps that it rejects.
     with small_broker(directory) as broker:
         connection = Connection.build(f"127.0.0.1:{broker.port}", "", overrides=settings)
         found: dict[str, list[Record]] = {"out": [], "dead": []}

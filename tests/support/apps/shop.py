@@ -27,7 +27,9 @@ class City(msgspec.Struct):
     country: str
 
 
-sales = App("sales", settings={"moldau.late.records": "drop", "moldau.grace.ms": "0"})  # One order must be late.
+# One order must be dropped as late.
+_DROPS_LATE = {"moldau.late.records": "drop", "moldau.grace.ms": "0", "moldau.late.records.keep": "false"}
+sales = App("sales", settings=_DROPS_LATE)
 _orders = sales.stream("orders", value=Order, timestamp="time", dead_letters="orders-dead", idle=None)
 _by_city = _orders.group_by("city").window(tumbling(timedelta(minutes=1)), keep=timedelta(days=1))
 _by_city.aggregate("by-city", n=streams.count(), total=streams.sum("amount"), last=streams.max("time")).to("totals")
