@@ -10,6 +10,7 @@ from moldau.streams import App, TestDriver, count, session
 from tests.streams.generated.disorder import DAY, HOUR, JOBS, MINUTE, NOW, SECOND, Event
 
 START = NOW - 5 * HOUR
+BATCHES = [7, 16, 1000]  # With 16, the fast record ends its batch, so that it moves the stream time.
 
 
 def events(app):
@@ -38,7 +39,7 @@ def readings_with_a_fast_clock():
     return rows
 
 
-@pytest.mark.parametrize("batch", [7, 1000])
+@pytest.mark.parametrize("batch", BATCHES)
 @pytest.mark.parametrize("partitions", [1, 3])
 def test_a_fast_clock_in_a_backlog_fires_no_timer_of_another_key(partitions, batch):
     app = App("app")
@@ -52,7 +53,7 @@ def test_a_fast_clock_in_a_backlog_fires_no_timer_of_another_key(partitions, bat
     assert sorted(alarms) == [["a", 650], ["b", 650], ["c", 260], ["c", 650], ["fast", 7260]]
 
 
-@pytest.mark.parametrize("batch", [7, 1000])
+@pytest.mark.parametrize("batch", BATCHES)
 def test_a_fast_clock_in_a_backlog_expires_no_state_of_another_key(batch):
     def counted(_, ctx):
         ctx.state = (ctx.state or 0) + 1

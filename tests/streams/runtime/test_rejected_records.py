@@ -37,7 +37,6 @@ class Row(msgspec.Struct):
 def run(
     app: App, rows: list[Row], directory: Path, settings: dict[str, str], output_configs: dict[str, str] | None = None
 ) -> dict[str, list[Record]]:
-    settings = {"moldau.output.ahead.ms": str(1 << 60), **settings}  # The broker must see timestamps that it rejects.
     with small_broker(directory) as broker:
         connection = Connection.build(f"127.0.0.1:{broker.port}", "", overrides=settings)
         found: dict[str, list[Record]] = {"out": [], "dead": []}
@@ -47,7 +46,8 @@ def run(
         for row in rows:
             producer.produce("in", msgspec.json.encode(row))
         assert producer.flush(30) == 0
-        StreamWorker(app.plan(), connection, ShutdownFlag(), once=True).run()
+        unlimited = connection.with_settings({"moldau.output.ahead.ms": str(1 << 60)})  # so that the broker rejects
+        StreamWorker(app.plan(), unlimited, ShutdownFlag(), once=True).run()
         with BulkReader(connection) as reader:
             ends = reader.offsets([(topic, 0) for topic in found], LATEST)
             reader.seek(dict.fromkeys(ends, 0))
