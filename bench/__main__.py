@@ -31,6 +31,7 @@ from bench.connect import connect_rows
 from bench.eventstore import eventstore_rows
 from bench.failover import Failover, failover_rows, kafka_controlled_rows
 from bench.figures import Ceiling, Figure, Rounds, table, write_results
+from bench.handover.rows import handover_rows
 from bench.lake_sinks import LogsToLake
 from bench.live.rows import live_rows
 from bench.many_topics import many_topics_rows
@@ -150,6 +151,7 @@ def rows_by_start() -> dict[Start, list[Row]]:
         *streams_rows(),
         *stream_peer_rows(),
         *revision_rows(),
+        *handover_rows(),
         WordCount(),
         *shape_rows(),
         *view_rows(),

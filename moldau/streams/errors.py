@@ -47,9 +47,11 @@ class StateMismatch(MoldauError):
     """
 
     table = ""
+    reason = ""
 
     def __init__(self, table: str, reason: str) -> None:
         self.table = table
+        self.reason = reason
         super().__init__(
             f"the stored state of table {table!r} does not fit the program: {reason}. "
             "Run the earlier version, compute the state again with `moldau streams run PACKAGE:APP --rebuild`, "

@@ -185,7 +185,10 @@ class StreamEngine(EngineContext):
         """Restore all stores of a task, and add the task to its stage."""
         stage = self._stage(topic)
         self._restore_sent(partition, logs)
-        held = {plan: self._builder.held_rows(plan.changelog, partition) for plan in self._stored[topic]}
+        held = {
+            plan: self._builder.held_rows(plan.changelog, partition, logs[plan.changelog].held)
+            for plan in self._stored[topic]
+        }
         own = {plan.changelog: without_held_rows(logs[plan.changelog], held[plan].store.restore) for plan in held}
         try:
             stage.open(partition, times, {**logs, **own})
@@ -207,8 +210,8 @@ class StreamEngine(EngineContext):
         """Restore the results that a task has already sent to later steps. They are needed for retractions."""
         for log in logs.keys() & self._builder.sent.keys():
             sent = self._builder.sent[log]
-            sent.stores[partition] = SentStore(sent.plan, self._builder.changelog(log, partition), self.memory)
-            sent.stores[partition].restore(logs[log])
+            changelog = self._builder.changelog(log, partition)
+            sent.stores[partition] = SentStore(sent.plan, changelog, logs[log], self.memory)
 
     def _stage(self, topic: str) -> Stage:
         """Return the stage of a topic, creating it on first use."""

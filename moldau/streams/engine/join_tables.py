@@ -24,7 +24,7 @@ from moldau.streams.state.changelog import Changelog, Pair
 from moldau.streams.state.formats import table_copy_format as copy_format
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.replaced_rows import RowHistory
-from moldau.streams.state.snapshot_file import PendingSnapshot
+from moldau.streams.state.snapshot_file import LoadedSnapshot, PendingSnapshot
 from moldau.streams.state.time_progress import UNKNOWN
 
 LOOKUP_SHAPE = "versions by key"
@@ -90,24 +90,31 @@ class JoinTable:
         self._warning = HistoryWarning(joins[0].table, self._history_rows)
         self.shape = table_shape(joins[0])
 
-    def restore(self, log: Changelog) -> None:
-        """Load the table's snapshot, if any. Then apply the later records of the table's topic."""
-        if log.saved is not None:
-            self._store.load_snapshot(log.saved)
-            self.rows = RowHistory(self._store)
-            self.source_offsets, self.schema_ids = msgspec.msgpack.decode(
-                log.saved.times, type=tuple[dict[int, int], set[int | str]]
-            )
-        for pairs, timestamps in log.timed_batches():
-            self.put(pairs, timestamps)
-            # An internal copy needs no pruning here, because its topic already has tombstones for the pruned versions.
-            if not self._is_copy:
-                self._prune()
-            self._store.committed()
-            self._context.memory.enforce()
+    def load_snapshot(self, saved: LoadedSnapshot) -> None:
+        self._store.load_snapshot(saved)
+        self.rows = RowHistory(self._store)
+        self.source_offsets, self.schema_ids = msgspec.msgpack.decode(
+            saved.times, type=tuple[dict[int, int], set[int | str]]
+        )
+
+    def apply(self, pairs: Sequence[Pair], timestamps: Sequence[int]) -> None:
+        """Apply records of the table's topic while no join uses the table."""
+        self.put(pairs, timestamps)
+        # An internal copy needs no pruning here, because its topic already has tombstones for the pruned versions.
+        if not self._is_copy:
+            self._prune()
+        self._store.committed()
+        self._context.memory.enforce()
+
+    def prepare(self) -> None:
         self.rows.prune(UNKNOWN, self.rows.prunable, 0)
         self._store.committed()
-        self.reached(self._place[1], log.end)
+
+    def as_replica(self) -> JoinTable:
+        return self
+
+    def mark_standby(self, is_standby: bool) -> None:
+        self._store.mark_standby(is_standby)
 
     def snapshot(self) -> PendingSnapshot:
         return self._store.snapshot(
@@ -264,13 +271,14 @@ class JoinTables:
         self.opened: dict[Partition, JoinTable] = {}
         self._globals = {table: JoinTable(joins, 0, self.context) for table, joins in by_table.items()}
 
+    def new_table(self, topic: str, partition: int) -> JoinTable:
+        return JoinTable(self.joins[topic], partition, self.context)
+
     def open(self, topic: str, partition: int, log: Changelog) -> JoinTable:
-        table = JoinTable(self.joins[topic], partition, self.context)
-        try:
-            table.restore(log)
-        except BaseException:
-            table.close()
-            raise
+        table = log.standby or self.new_table(topic, partition)
+        assert isinstance(table, JoinTable)
+        log.read_into(table, with_times=True)
+        table.reached(partition, log.end)
         # Register the table only after the restore, because other tasks commit in the meantime.
         self.opened[topic, partition] = table
         return table

@@ -7,9 +7,9 @@ from typing import Any
 
 import msgspec
 
-from moldau.streams.aggregation.partial.internal_formats import SHAPE_KEY, TIMES_KEY
 from moldau.streams.dsl.plan import OperatorPlan
 from moldau.streams.engine.input_times import InputTimes
+from moldau.streams.engine.keyed_replica import KeyedReplica
 from moldau.streams.engine.operator_services import StoreServices
 from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.engine.table_relay import TableRelay
@@ -22,7 +22,6 @@ from moldau.streams.execution.source_offsets import InputOffsets
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.formats import shuffle_format
 from moldau.streams.state.formats.shuffle_format import CHECKPOINT_KEY, OperatorCheckpoint
-from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.revision_horizon import RevisionHorizon
 from moldau.streams.state.snapshot_file import PendingSnapshot
@@ -46,14 +45,11 @@ class OperatorTask(StoreServices):
         memory: MemoryBudget,
     ) -> None:
         super().__init__(plan, changelog.partition, flow, policies)
-        self.store = KeyedStore(memory, packed=self.traits.is_packed)
+        self._replica = KeyedReplica.restored(log, plan, memory)
+        self.store = self._replica.store
         self._changelog = changelog
         self.offset = log.end  # All changelog records before this offset are included in the store.
-        try:
-            self._kept = self._restore(log)  # the last checkpoint in the changelog
-        except BaseException:
-            self.store.close()  # the engine cannot close the store, because it does not know this task yet
-            raise
+        self._kept = self._replica.checkpoint  # the last checkpoint in the changelog
         stored = shuffle_format.decode_checkpoint(self._kept) if self._kept else OperatorCheckpoint("", UNKNOWN)
         self._shape = plan.layout.stored_shape(plan.what.shape)
         if stored.shape.removesuffix(plan.what.state_format) not in ("", self._shape, *plan.layout.earlier_shapes):
@@ -82,22 +78,12 @@ class OperatorTask(StoreServices):
         if horizon is not None:
             horizon.restore(self._stored_horizon)
 
-    def _restore(self, log: Changelog) -> bytes | None:
-        """Load the store from its snapshot and changelog, and return the last checkpoint."""
-        kept = None
-        if log.saved is not None:
-            self.store.load_snapshot(log.saved)
-            kept = log.saved.times
-        for batch in log.batches():
-            if any(key in (SHAPE_KEY, TIMES_KEY) for key, _ in batch):
-                reason = f"it holds partial aggregates, and the program needs {self.plan.what.shape}"
-                raise StateMismatch(self.plan.what.name, reason)
-            kept = next((value for key, value in reversed(batch) if key == CHECKPOINT_KEY), kept)
-            self.store.restore(pair for pair in batch if pair[0] != CHECKPOINT_KEY)
-        return kept
-
     def snapshot(self) -> PendingSnapshot:
         return self.store.snapshot(self.offset, self._shape, self._kept or b"")
+
+    def as_replica(self) -> KeyedReplica | None:
+        self._replica.checkpoint = self._kept
+        return self._replica.if_committed()
 
     def _reached(self, offset: int) -> None:
         """Record that the changelog was written up to and including `offset`."""

@@ -49,6 +49,7 @@ from moldau.streams.dsl.sent_results import SentPlan
 from moldau.streams.dsl.topology import InputNode
 from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.values.field_types import FieldType
+from moldau.streams.engine.keyed_replica import KeyedReplica
 from moldau.streams.engine.removed_rows import TARGET, has_table_keys
 from moldau.streams.errors import StateMismatch
 from moldau.streams.execution.changelog_writer import ChangelogWriter
@@ -57,7 +58,6 @@ from moldau.streams.execution.operator import VALUE
 from moldau.streams.operators.async_results import decoded_results
 from moldau.streams.operators.row_results import RowResults
 from moldau.streams.state.changelog import Changelog
-from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_file import PendingSnapshot
 from moldau.streams.state.time_progress import TimeProgress
@@ -70,20 +70,17 @@ Record = dict[str, Any]
 
 
 class SentStore:
-    """One partition of the stored results. Call `restore` first."""
+    """One partition of the stored results. The constructor restores it from `log`."""
 
-    def __init__(self, plan: SentPlan, changelog: ChangelogWriter, memory: MemoryBudget) -> None:
+    def __init__(self, plan: SentPlan, changelog: ChangelogWriter, log: Changelog, memory: MemoryBudget) -> None:
         self._changelog = changelog
-        self.store = KeyedStore(memory)
+        self._replica = KeyedReplica.restored(log, None, memory)
+        self.offset = log.end
+        self.store = self._replica.store
         self.results = RowResults(self.store, plan.path[0])
 
-    def restore(self, log: Changelog) -> None:
-        """Load the snapshot, if there is one, and the changelog after it."""
-        self.offset = log.end
-        if log.saved is not None:
-            self.store.load_snapshot(log.saved)
-        for batch in log.batches():
-            self.store.restore(batch)
+    def as_replica(self) -> KeyedReplica | None:
+        return self._replica.if_committed()
 
     def snapshot(self) -> PendingSnapshot:
         return self.store.snapshot(self.offset, SENT_SHAPE)

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 
 from moldau.client.config import Connection
 from moldau.core.base import defaults
+from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import LONG_MAX, option, parse, table
 from moldau.serialization.settings import is_serializer_setting
 from moldau.streams.dsl.consistency import OUTPUT_BYTES_SETTING, STEP_OUTPUT_BYTES
@@ -16,6 +17,9 @@ from moldau.streams.runtime.start_position import SETTING, check_start
 from moldau.worker.listener import ListenerSecurity
 
 COMMIT_INTERVAL_MS = 100  # the default of Kafka Streams with exactly_once_v2
+CONSISTENT = "moldau.consistent"
+STANDBY = "moldau.standby"
+_KAFKA_STANDBY = "num.standby.replicas"
 DEAD_LETTER_TIME = "moldau.dead.letters.timestamp"
 
 
@@ -29,9 +33,15 @@ class StreamsConfig(TimeRules):
         doc="How often outputs, state and offsets are committed. With `--once`, at least every second.",
     )
     is_consistent: bool = option(
-        "moldau.consistent",
+        CONSISTENT,
         False,
         doc="Whether one process does all the work, so that views stay consistent. The others wait to take over.",
+    )
+    has_standbys: bool = option(
+        STANDBY,
+        False,
+        doc="Whether a process also keeps the state of the other processes, and loads it before it joins them. Results "
+        "then continue during a deployment. With `moldau.consistent=true`, the default is `true`.",
     )
     start_position: str = option(
         SETTING,
@@ -179,8 +189,15 @@ def split_settings(connection: Connection) -> tuple[StreamsConfig, Connection]:
 
     The schema registry's settings are in neither part. Raise ConfigError for an invalid value.
     """
+    if _KAFKA_STANDBY in connection.settings:
+        raise ConfigError(
+            f"{_KAFKA_STANDBY} is a setting of Kafka Streams: use {STANDBY}=true instead, with which every process "
+            "keeps a standby of all state"
+        )
     rows = table(StreamsConfig)
     own = {key: value for key, value in connection.settings.items() if key in rows}
+    if CONSISTENT in own:
+        own.setdefault(STANDBY, own[CONSISTENT])
     others = {
         key: value for key, value in connection.settings.items() if key not in rows and not is_serializer_setting(key)
     }

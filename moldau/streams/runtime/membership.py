@@ -5,6 +5,8 @@ confluent-kafka's consumer runs the group protocol. Its partitions stay paused, 
 During a rebalance, the tasks that stay in this process keep their state. While new tasks restore their state, the
 existing tasks get regular turns to work. With the eager `range` assignor, however, all tasks pause until the new
 assignment is known. See `assignors`.
+
+With standbys, a new process loads all state before it joins, and the stores of revoked tasks are kept. See `standbys`.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable, Collection, Iterable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any, Protocol
 
 from confluent_kafka import OFFSET_INVALID, Consumer, TopicPartition
@@ -29,13 +31,19 @@ from moldau.streams.runtime.input_partitions import PartitionWatch, keyed_topics
 from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec, has_ignored, start_offset, stored_frontiers
 from moldau.streams.runtime.process_identity import ProcessIdentity
 from moldau.streams.runtime.queries.peers import client_id_with_address
+from moldau.streams.runtime.standbys import Standbys
 from moldau.streams.runtime.state_restorer import RestoreInterrupted, StateRestorer
 from moldau.streams.runtime.worker_context import WorkerContext
+from moldau.streams.state.changelog import Changelog
 
 logger = logging.getLogger("moldau.streams")
 
 _REQUEST_TIMEOUT_S = 30.0
 _SESSION_TIMEOUT_MS = 9000  # how long until other processes take over from a killed process
+# A member learns of a rebalance from its heartbeat. With standbys, that is most of the pause in a handover.
+_HEARTBEAT_MS = 1000
+_STANDBY_HEARTBEAT_MS = 200
+_MEMBERS_CHECK_S = 1.0  # how often a process that catches up checks whether others still work
 _RESTORE_SLICE_S = 0.3  # a restore pauses after this long, so that the open tasks can work for one commit interval
 # How long a new member without partitions waits for a second rebalance. In the first rebalance, the previous owners
 # only give up the partitions.
@@ -91,7 +99,7 @@ class GroupMembership:
                 "auto.offset.reset": "earliest",
                 "isolation.level": "read_committed",
                 "session.timeout.ms": _SESSION_TIMEOUT_MS,
-                "heartbeat.interval.ms": 1000,
+                "heartbeat.interval.ms": _STANDBY_HEARTBEAT_MS if worker.has_standbys else _HEARTBEAT_MS,
                 "fetch.wait.max.ms": 100,
                 "queued.max.messages.kbytes": 1024,
             }
@@ -113,6 +121,8 @@ class GroupMembership:
         self._slice_due_s = 0.0
         self._is_lost = False
         self._restorer: StateRestorer | None = None
+        self._standbys: Standbys | None = None
+        self._members_due_s = 0.0
         self.open: set[Partition] = set()  # the partitions that have a task
         # True if this member is sure that it owns the partitions in `open`. It is false during a rebalance.
         self.owns_partitions = False
@@ -126,7 +136,7 @@ class GroupMembership:
     @property
     def restore_progress(self) -> RestoreProgress | None:
         restorer = self._restorer
-        return None if restorer is None else restorer.progress
+        return (self._standbys and self._standbys.progress) or (restorer and restorer.progress)
 
     @property
     def member(self) -> str:
@@ -171,16 +181,43 @@ class GroupMembership:
         return stored.offset
 
     def subscribe(self, engine: StreamEngine) -> None:
+        """Begin to join the group. With standbys, catch up with the other processes first."""
         self._engine = engine
         keyed = {topic: engine.partitions[topic] for topic in keyed_topics(engine.plan)}
         self.ids = OffsetMetadataCodec(engine.plan, engine.topic_ids, keyed)
         self.watch = PartitionWatch(self._worker.connection, engine.plan, engine.partitions)
+        if self._worker.has_standbys:
+            self._standbys = Standbys(self._worker, engine)
+            self._catch_up(self._standbys)
+            if self._worker.stopping.is_requested:
+                return
         # Joining would take partitions from a process that works alone, and so make its views inconsistent. A killed
         # predecessor is still a member, and is removed only after the join.
-        if self._assignor.sole_partition is not None and not self._identity.has_predecessor:
+        if self._assignor.sole_partition is not None and not self._identity.predecessor:
             self._assignor.check(self._members())
         topics = self._assignor.subscription
         self._consumer.subscribe(topics, on_assign=self._assign, on_revoke=self._revoke, on_lost=self._lose)
+
+    def _catch_up(self, standbys: Standbys) -> None:
+        """Load all state while other processes do the work. Without them, waiting would only delay the results."""
+        with suppress(RestoreInterrupted):
+            self._poll_while_catching_up()
+            self._identity.remove_predecessor(self._worker.connection)  # lets the others take over its partitions
+            standbys.catch_up(self._poll_while_catching_up)
+
+    def _poll_while_catching_up(self) -> None:
+        """Raise RestoreInterrupted after a stop request, or if no other process is in the group."""
+        if self._worker.stopping.is_requested:
+            raise RestoreInterrupted
+        if time.monotonic() >= self._members_due_s:
+            self._members_due_s = time.monotonic() + _MEMBERS_CHECK_S
+            if all(member.id == self._identity.predecessor for member in self._members()):
+                raise RestoreInterrupted
+
+    def follow_standbys(self) -> None:
+        """Update the standbys, if there are any. Call this between transactions."""
+        if self._standbys is not None:
+            self._standbys.follow(self.open)
 
     def _members(self) -> Sequence[MemberDescription]:
         """Return the group's members. If they are unknown, return none, and leave any error to the join."""
@@ -209,6 +246,8 @@ class GroupMembership:
         self.owns_partitions = False  # do not commit when closing revokes the partitions
         self._is_closing = True
         self._consumer.close()
+        if self._standbys is not None:
+            self._standbys.close()
 
     def _poll_group(self) -> None:
         """Poll the consumer, which runs rebalances, and handle a rejection by the group.
@@ -217,7 +256,7 @@ class GroupMembership:
         """
         # If this process replaces a killed one, remove the old member only after this process has begun to join.
         # Otherwise the group would become empty, and would wait for group.initial.rebalance.delay.ms.
-        if self._identity.has_predecessor and (self.member or self.problem):
+        if self._identity.predecessor and (self.member or self.problem):
             self._identity.remove_predecessor(self._worker.connection)
         message = self._consumer.poll(0)
         denied = message and authorization_error(message.error(), "read", GROUP, self._app)
@@ -302,6 +341,8 @@ class GroupMembership:
     def _release(self, gone: set[Partition]) -> None:
         """Stop reading these partitions and close their tasks."""
         self._runner.stop_reading(gone)
+        if self._standbys is not None and gone:
+            self._standbys.keep(gone)
         for place in gone:
             self._engine.close(*place)
         self.open -= gone
@@ -384,10 +425,14 @@ class GroupMembership:
         """
         times = {place: self.ids.times(place[0], metadata[place]) for place in committed}
         logs = {place: [(log, place[1]) for log in self._engine.logs(place[0])] for place in committed}
-        state = restorer.changelogs(set[Partition]().union(*logs.values()), self._worker.snapshots, self._engine.shape)
+        needed = set[Partition]().union(*logs.values())
+        warm = set() if self._standbys is None else self._standbys.finish(needed, self._poll_while_restoring)
+        state = restorer.changelogs(needed - warm, self._worker.snapshots, self._engine.shape)
         first = self._runner.earliest(committed)
         for place, offset in committed.items():
-            self._engine.open(*place, times[place], {log[0]: state[log] for log in logs[place]})
+            if self._standbys is not None:
+                state |= {log: self._standbys.hand_over(log) for log in warm.intersection(logs[place])}
+            self._open_task(place, times[place], {log[0]: state[log] for log in logs[place]})
             for log in self._engine.sent.keys() & logs[place]:
                 # In a rolling upgrade, the last commit may come from a program version that does not write this
                 # changelog. The results stored in it are then outdated, so discard them.
@@ -399,6 +444,17 @@ class GroupMembership:
             self._runner.start_reading(place, start, first[place])
             self._stored_offsets[place] = offset
             self.open.add(place)
+        if warm:
+            logger.info("took over %d of %d changelogs from standbys", len(warm), len(needed))
+
+    def _open_task(self, place: Partition, times: str, logs: dict[str, Changelog]) -> None:
+        """Open a task. If that fails, also close the standbys that it has not taken yet."""
+        try:
+            self._engine.open(*place, times, logs)
+        except BaseException:
+            for store in filter(None, (store for log in logs.values() for store in (log.standby, log.held))):
+                store.close()
+            raise
 
     def _poll_while_restoring(self) -> None:
         """Keep the membership alive during a restore, and let the open tasks work at intervals.

@@ -44,7 +44,7 @@ class ProcessIdentity:
         self._path = self._inode_line = ""
         self._handle: int | None = None
         self.transactional_id = f"{app}-{uuid.uuid4()}"
-        self._killed_member = ""
+        self.predecessor = ""  # the member id of a killed process that is still to be removed from the group
         try:
             self._claim(directory)
         except OSError as error:
@@ -74,8 +74,8 @@ class ProcessIdentity:
             # Ignore a copied file, because processes with the same id would fence each other forever.
             is_copy = any(line.startswith(_INODE) and line != self._inode_line for line in lines[2:3])
             if lines[0].startswith(f"{self._app}-") and lines[2:] and not is_copy:
-                self.transactional_id, self._killed_member = lines[:2]
-            self.joined(self._killed_member)
+                self.transactional_id, self.predecessor = lines[:2]
+            self.joined(self.predecessor)
             return
 
     def joined(self, member: str) -> None:
@@ -84,19 +84,14 @@ class ProcessIdentity:
             with suppress(OSError):  # a failure only slows the restart after a kill
                 os.pwrite(self._handle, f"{self.transactional_id}\n{member}\n{self._inode_line}\n".encode(), 0)
 
-    @property
-    def has_predecessor(self) -> bool:
-        """Whether a killed process is still to be removed from the group."""
-        return bool(self._killed_member)
-
     def remove_predecessor(self, connection: Connection) -> None:
         """Remove the killed process from the group. Raise MoldauError if the cluster cannot be reached."""
-        if self._killed_member:
-            request = LeaveGroupRequest(self._app, members=[MemberIdentity(self._killed_member)])
+        if self.predecessor:
+            request = LeaveGroupRequest(self._app, members=[MemberIdentity(self.predecessor)])
             with BrokerPool(connection) as brokers:
                 # Ignore an error in the response. Either the member is already gone, or its session will time out.
                 coordinator_of(brokers, self._app)[0].ask(request, LeaveGroupResponse)
-            self._killed_member = ""
+            self.predecessor = ""
 
     def close(self) -> None:
         if self._handle is not None:

@@ -262,6 +262,7 @@ class WorkerSession:
         self.writer.adopt_timeout()
         self._engine.memory.enforce()
         self._worker.snapshots.take(self._engine.states)
+        self.group.follow_standbys()
         if not is_second:
             self._due_s = self._next_commit_s(began_s)
         has_sent = any(self.written[topic] > written[topic] for topic in self._detours)

@@ -12,7 +12,7 @@ import time
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Container, Iterator, Sequence
 from functools import partial
-from typing import TextIO
+from typing import NamedTuple, TextIO
 
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
 from moldau.client.consumer.fingerprints import read_identities
@@ -22,13 +22,14 @@ from moldau.streams.columnar.batch_table import running_counts
 from moldau.streams.columnar.records import columns
 from moldau.streams.engine.sources.schema_headers import with_schema_prefixes
 from moldau.streams.state.changelog import Changelog, Pair, TimedPairs
-from moldau.streams.state.snapshot_manager import ChangelogExtent, Partition, StateSnapshotManager
+from moldau.streams.state.snapshot_file import LoadedSnapshot
+from moldau.streams.state.snapshot_manager import ChangelogExtent, FingerprintReader, Partition, StateSnapshotManager
 
 logger = logging.getLogger("moldau.streams")
 _progress = logging.getLogger("moldau.streams.progress")
 
 _READ_S = 0.02
-_BATCH_RECORDS = 1 << 15
+BATCH_RECORDS = 1 << 15
 _BULK_RECORDS = 2048  # decode smaller fetches in Python, which avoids loading the compiled decoder
 _BATCH_BYTES = 8 << 20
 _BAR_INTERVAL_S = 0.2
@@ -38,6 +39,42 @@ _BAR_WIDTH = 30
 
 class RestoreInterrupted(Exception):
     """A rebalance or a stop makes the rest of a restore pointless."""
+
+
+class RestorePoint(NamedTuple):
+    """A changelog's usable snapshot, if any, and the offsets of the records that must follow it."""
+
+    saved: LoadedSnapshot | None
+    start: int
+    end: int
+
+
+def restore_points(
+    reader: BulkReader,
+    logs: Collection[Partition],
+    snapshots: StateSnapshotManager,
+    shape: Callable[[str], str],
+    fingerprints: FingerprintReader,
+) -> dict[Partition, RestorePoint]:
+    """Return where the restore of each changelog begins and ends."""
+    # Include open transactions in the end offsets. A killed process may have left one open, with committed records
+    # after it.
+    ends = reader.offsets(logs, LATEST, with_open=True)
+    first = reader.offsets(logs, EARLIEST)
+    # Look up all topic ids now, because a read may replace the cached metadata with that of a single topic.
+    topic_ids = {topic: reader.topic_id(topic) for topic, _ in logs}
+    points = {}
+    for log in logs:
+        extent = ChangelogExtent(topic_ids[log[0]], first[log], ends[log], partial(_epoch_end, reader, log))
+        saved = snapshots.find(log, extent, shape(log[0]), fingerprints)
+        points[log] = RestorePoint(saved, first[log] if saved is None else saved.offset, ends[log])
+    return points
+
+
+def _epoch_end(reader: BulkReader, log: Partition, epoch: int) -> tuple[int, int]:
+    """Return (leader epoch, end offset) for a changelog. The result is for its highest epoch up to `epoch`."""
+    reader.offsets([log], LATEST)  # finds the leader
+    return reader.epoch_ends({log: epoch})[log]
 
 
 class RestoreDisplay:
@@ -102,28 +139,15 @@ class StateRestorer:
         """
         if not logs:
             return {}
-        # Include open transactions in the end offsets. A killed process may have left one open, with committed records
-        # after it.
-        ends = self._reader.offsets(logs, LATEST, with_open=True)
-        first = self._reader.offsets(logs, EARLIEST)
-        # Look up all topic ids now, because a read may replace the cached metadata with that of a single topic.
-        topic_ids = {topic: self._reader.topic_id(topic) for topic, _ in logs}
         fingerprints = partial(read_identities, self._reader, waiting=self._poll)
         changelogs = {}
-        for log in logs:
-            extent = ChangelogExtent(topic_ids[log[0]], first[log], ends[log], partial(self._epoch_end, log))
-            saved = snapshots.find(log, extent, shape(log[0]), fingerprints)
-            start = self._reached[log] = first[log] if saved is None else saved.offset
-            timed = partial(self._batches, log, start, ends[log])
-            changelogs[log] = Changelog(partial(_without_times, timed), ends[log], saved, timed)
-            self._snapshots += saved is not None
-        self.progress = RestoreProgress(0, sum(ends[log] - self._reached[log] for log in logs))
+        for log, point in restore_points(self._reader, logs, snapshots, shape, fingerprints).items():
+            self._reached[log] = point.start
+            timed = partial(self._batches, log, point.start, point.end)
+            changelogs[log] = Changelog(partial(_without_times, timed), point.end, point.saved, timed)
+            self._snapshots += point.saved is not None
+        self.progress = RestoreProgress(0, sum(changelogs[log].end - self._reached[log] for log in logs))
         return changelogs
-
-    def _epoch_end(self, log: Partition, epoch: int) -> tuple[int, int]:
-        """Return (leader epoch, end offset) for a changelog. The result is for its highest epoch up to `epoch`."""
-        self._reader.offsets([log], LATEST)  # finds the leader
-        return self._reader.epoch_ends({log: epoch})[log]
 
     def _batches(self, log: Partition, start: int, end: int) -> Iterator[TimedPairs]:
         """Yield a changelog's records from `start` to `end` in batches, and poll the group between them."""
@@ -133,12 +157,12 @@ class StateRestorer:
         size = 0
         while self._reader.forget_finished({log: end}):
             self._poll()
-            for piece in (piece for part in self._reader.read(_READ_S) for piece in pieces(part, _BATCH_RECORDS // 8)):
-                pairs, timestamps = _decoded(piece, has_schemas=log[0] in self._with_schemas)
+            for piece in (piece for part in self._reader.read(_READ_S) for piece in pieces(part, BATCH_RECORDS // 8)):
+                pairs, timestamps = decoded(piece, has_schemas=log[0] in self._with_schemas)
                 times += timestamps
                 batch += pairs
                 size += sum(len(value) for _, value in pairs if value)
-                if len(batch) >= _BATCH_RECORDS or size >= _BATCH_BYTES:
+                if len(batch) >= BATCH_RECORDS or size >= _BATCH_BYTES:
                     yield batch, times
                     self._advance(log, min(piece.next_position, end), len(batch))
                     batch = []
@@ -171,7 +195,7 @@ def _without_times(batches: Callable[[], Iterator[TimedPairs]]) -> Iterator[Sequ
     return (pairs for pairs, _ in batches())
 
 
-def _decoded(part: FetchedPartition, *, has_schemas: bool) -> TimedPairs:
+def decoded(part: FetchedPartition, *, has_schemas: bool) -> TimedPairs:
     """Return the key-value pairs and the timestamps of fetched records."""
     if not has_schemas and sum(batch.count for batch in part.batches) < _BULK_RECORDS:
         records = list(part.records())

@@ -47,6 +47,7 @@ class WorkerContext(ProgramContext):
         super().__init__(plan, connection, stopping, once=once)
         self.connection = replace(self.connection, settings={**_QUICK_CONNECT, **self.connection.settings})
         self.ends_itself = True  # whether a `once` run stops by itself; otherwise the process pool stops it
+        self.has_standbys = self.options.has_standbys and not once
         self.snapshots = StateSnapshotManager(
             self.directory, self.options.snapshot_interval_ms, fingerprints=partial(fetch_identities, self.connection)
         )

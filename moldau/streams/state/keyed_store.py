@@ -84,6 +84,7 @@ class KeyedStore:
         self._map = PackedMap(budget) if packed else OrderedMap(budget, logged=logged)
         # Enables a fast path. It is true as long as no value is split over several records and no key expires.
         self._is_plain = True
+        self._is_standby = False
         self._budget = budget
         self.view = KeyedView(self._map)
 
@@ -227,8 +228,15 @@ class KeyedStore:
         """Return a snapshot as of the last commit. `times` is opaque data that is saved and loaded with it."""
         return PendingSnapshot(offset, shape, times, *self._map.contents())
 
+    def mark_standby(self, is_standby: bool) -> None:
+        """Say whether the store is a standby. A standby spills before the other stores, and ignores `close`."""
+        self._is_standby = is_standby
+        if self._budget is not None:
+            self._budget.mark_standby(self._map, is_standby)
+
     def close(self) -> None:
-        self._map.close()
+        if not self._is_standby:
+            self._map.close()
 
     def _delete_pieces(self, key: bytes) -> None:
         """Delete the continuation records of a value that was too large for one record."""

@@ -61,6 +61,7 @@ class MemoryBudget:
         self._changed: dict[Spillable, None] = {}  # the stores that have changed since the last commit
         self._disks: dict[Spillable, DiskStore] = {}
         self._waiting: dict[Spillable, int] = {}  # the bytes from `add_waiting`, since each store's last spill
+        self._standbys: set[Spillable] = set()
         self._was_exceeded = False
         self.is_tight = limit_bytes < _TRANSACTION_BYTES  # whether a large transaction could exceed the budget
         self._failure: Exception | None = None
@@ -90,6 +91,10 @@ class MemoryBudget:
         if store in self._stores:
             self._waiting[store] = self._waiting.get(store, 0) + size
 
+    def mark_standby(self, store: Spillable, is_standby: bool) -> None:
+        """Say whether a store is a standby. Standbys spill first, because no record waits for them."""
+        (self._standbys.add if is_standby else self._standbys.discard)(store)
+
     def remove(self, store: Spillable) -> None:
         """Stop tracking a store.
 
@@ -97,6 +102,7 @@ class MemoryBudget:
         """
         self._measured_bytes -= self._stores.pop(store, 0)
         self._changed.pop(store, None)
+        self._standbys.discard(store)
         self._waiting.pop(store, None)
 
     def committed(self) -> None:
@@ -135,7 +141,7 @@ class MemoryBudget:
             if not self._was_exceeded:
                 logger.info("state exceeds moldau.state.memory.bytes (%d)", self.limit_bytes)
             self._was_exceeded = True
-            for store in sorted(self._stores, key=lambda store: store.memory_bytes, reverse=True):
+            for store in sorted(self._stores, key=lambda store: (store not in self._standbys, -store.memory_bytes)):
                 self._spill(store)
                 if self._measured_bytes <= self._room:
                     return

@@ -25,6 +25,7 @@ from moldau.client.consumer.position_check import NO_EPOCH, LogFacts, ReaderPosi
 from moldau.core.base.errors import MoldauError
 from moldau.core.base.files import Files, OsFiles
 from moldau.streams.errors import SpillCorrupt
+from moldau.streams.state.changelog import Replica
 from moldau.streams.state.snapshot_file import (
     CorruptStateSnapshot,
     LoadedSnapshot,
@@ -66,6 +67,9 @@ class Stateful(Protocol):
     def snapshot(self) -> PendingSnapshot:
         """Return a snapshot of the state as of the last commit."""
 
+    def as_replica(self) -> Replica | None:
+        """Return the state for use as a standby, or None if it is not all committed. The task must be closed next."""
+
 
 class ChangelogExtent(NamedTuple):
     """The topic id, log start offset and log end offset of a changelog partition."""
@@ -100,7 +104,7 @@ class StateSnapshotManager:
         self._make_directory = make if files is None else files.make_directory
         self._now_ms = now_ms
         self._due_ms = now_ms() + interval_ms
-        self._topic_ids: dict[Partition, bytes] = {}
+        self.topic_ids: dict[Partition, bytes] = {}  # of the changelogs for which `find` was called
         self._saved: dict[Partition, tuple[int, int]] = {}  # the offset and time of each partition's last snapshot
         self._writing: Thread | None = None
         self.tombstones_ms: Callable[[str], int] = lambda _: MAX_SNAPSHOT_AGE_MS  # a topic's delete.retention.ms
@@ -113,7 +117,7 @@ class StateSnapshotManager:
         `shape` is the state schema that the program needs. An error from reading the changelog's fingerprints is not
         caught.
         """
-        self._topic_ids[place] = extent.topic_id
+        self.topic_ids[place] = extent.topic_id
         self._saved.pop(place, None)
         path = path_of(self._directory, *place)
         if not self._interval_ms or not self._files.exists(path):
@@ -152,11 +156,11 @@ class StateSnapshotManager:
         wanted: list[tuple[SnapshotFileHeader, PendingSnapshot]] = []
         for place, state in states().items():
             offset, saved_ms = self._saved.get(place, (-1, 0))
-            if place in self._topic_ids and (state.offset != offset or now_ms - saved_ms > _REFRESH_MS):
+            if place in self.topic_ids and (state.offset != offset or now_ms - saved_ms > _REFRESH_MS):
                 taken = state.snapshot()
                 if (spilled := self._link(place, taken)) is not None:
                     header = SnapshotFileHeader(
-                        *place, self._topic_ids[place], taken.offset, taken.shape, taken.times, now_ms, spilled
+                        *place, self.topic_ids[place], taken.offset, taken.shape, taken.times, now_ms, spilled
                     )
                     wanted.append((header, taken))
         self._due_ms = now_ms + self._interval_ms

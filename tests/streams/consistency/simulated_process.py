@@ -16,10 +16,12 @@ from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.editing.memory_storage import record_columns
 from moldau.streams.editing.storage import TaskProgress
 from moldau.streams.engine.engine import StreamEngine
+from moldau.streams.engine.standby_store import StandbyStore
 from moldau.streams.execution.error_handling import OffsetCallback
 from moldau.streams.execution.stream_time import EngineClock
 from moldau.streams.execution.user_loop import UserLoop
 from moldau.streams.execution.work_budget import WORK_S, WorkBudget
+from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_file import LoadedSnapshot
 from moldau.streams.testing import DriverRecord
@@ -48,9 +50,22 @@ class _CountedBudget(WorkBudget):
 
 
 class SimulatedProcess:
-    """A process of a program. Its writes and offsets reach the topics only in `commit`."""
+    """A process of a program. Its writes and offsets reach the topics only in `commit`.
 
-    def __init__(self, plan: ExecutionPlan, topics: MemoryTopics, limits: Limits, random: Random) -> None:
+    With `standby_random`, it keeps standbys, which lag as that generator decides.
+    """
+
+    def __init__(
+        self,
+        plan: ExecutionPlan,
+        topics: MemoryTopics,
+        limits: Limits,
+        random: Random,
+        standby_random: Random | None = None,
+    ) -> None:
+        self.takeovers = 0  # how many changelogs were opened from standbys
+        self._standby_random = standby_random
+        self._standbys: dict[Partition, tuple[StandbyStore, int]] = {}  # each with the next offset to read
         self.positions: dict[Partition, int] = {}  # has an entry for each open task
         self._topics = topics
         self._random = random
@@ -74,12 +89,45 @@ class SimulatedProcess:
     def acquire(self, place: Partition) -> None:
         topic, partition = place
         stored = self._topics.progress[place]
-        logs = {log: self._topics.changelog((log, partition)) for log in self.engine.logs(topic)}
+        logs = {log: self._changelog((log, partition)) for log in self.engine.logs(topic)}
         self.engine.stored_frontiers[place] = stored.frontiers
         self.engine.open(topic, partition, stored.times, logs)
         self.positions[place] = logs[topic].end if self.engine.is_replayed(topic) else stored.offset
 
+    def _changelog(self, log: Partition) -> Changelog:
+        if log not in self._standbys:
+            return self._topics.changelog(log)
+        self._follow(log, end := len(self._topics.logs[log]))
+        self.takeovers += 1
+        return self._standbys.pop(log)[0].hand_over(end)
+
+    def follow(self) -> None:
+        """Start or advance some standbys of the tasks that other processes run."""
+        if (random := self._standby_random) is None:
+            return
+        for topic, partition in self._topics.places(self.engine.plan.inputs):
+            for log in () if (topic, partition) in self.positions else self.engine.logs(topic):
+                if random.random() < 0.7:
+                    end = len(self._topics.logs[log, partition])
+                    self._follow((log, partition), random.choice([end, random.randint(0, end)]))
+
+    def _follow(self, log: Partition, stop: int) -> None:
+        if log not in self._standbys:
+            store = StandbyStore(self.engine, *log)
+            if saved := self._topics.snapshots.get(log):
+                store.replica.load_snapshot(saved)
+            self._standbys[log] = store, saved.offset if saved else 0
+        store, start = self._standbys[log]
+        records = self._topics.read(log, start, stop).values()
+        store.apply([(record.key, record.value) for record in records], [record.timestamp for record in records])
+        store.replica.prepare()
+        self._standbys[log] = store, max(start, stop)
+
     def release(self, place: Partition) -> None:
+        states = self.engine.states() if self._standby_random else {}
+        for log in ((log, place[1]) for log in self.engine.logs(place[0])):
+            if log in states and (replica := states[log].as_replica()):
+                self._standbys[log] = StandbyStore(self.engine, *log, replica), states[log].offset
         self.engine.close(*place)
         del self.positions[place]
 
@@ -128,6 +176,7 @@ class SimulatedProcess:
         engine.committed()
         engine.memory.enforce()
         engine.clock.user_loop.wait()
+        self.follow()
         return [(topic, record) for topic, record, _ in writes]
 
     def save(self) -> None:

@@ -24,10 +24,11 @@ _HOUR_MS = 3_600_000
 class Simulation:
     """One run of a workload. `seen` counts the situations that have occurred, so that a test can require them."""
 
-    def __init__(self, kind: str, seed: int, directory: Path, *, waits: bool = False) -> None:
+    def __init__(self, kind: str, seed: int, directory: Path, *, waits: bool = False, standbys: bool = False) -> None:
         DICE.seed(seed)
         self.seen = Counter[str]()
         self._random = random = Random(f"{kind} {seed}")
+        self._standby_random = Random(seed) if standbys else None
         self._topics = MemoryTopics(random.randint(2, 4))
         self._limits = Limits(
             piece_rows=random.choice([None, None, 3, 10]),
@@ -149,7 +150,11 @@ class Simulation:
                 if has_tasks and self._random.random() < 0.05:
                     process.fetch(self._now_ms, lag=0.2)
                     self._commit(process)
+                takeovers = process.takeovers
                 process.acquire(place)
+                if process.takeovers > takeovers:
+                    holds_output = any(place[1] in table.held for table in process.engine.outputs.tables.values())
+                    self._note("takeover of held output" if holds_output else "takeover")
 
     def _expire(self) -> None:
         """Compact the changelogs, and delete the records that were read. An input may lose an unread record too."""
@@ -169,7 +174,9 @@ class Simulation:
                 self._checker.lost(place, committed)
 
     def _start_process(self) -> None:
-        self._processes.append(SimulatedProcess(self._plan, self._topics, self._limits, self._random))
+        process = SimulatedProcess(self._plan, self._topics, self._limits, self._random, self._standby_random)
+        process.follow()
+        self._processes.append(process)
 
     def _end_process(self, process: SimulatedProcess) -> None:
         self._processes.remove(process)

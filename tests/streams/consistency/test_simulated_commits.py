@@ -27,10 +27,10 @@ SITUATIONS = {
 }
 
 
-def simulate(kind: str, seed: int, directory: Path, *, waits: bool = False) -> set[str]:
+def simulate(kind: str, seed: int, directory: Path, *, waits: bool = False, standbys: bool = False) -> set[str]:
     """Run a simulation, and return the situations that occurred in it."""
     with column_paths(seed):
-        simulation = Simulation(kind, seed, directory, waits=waits)
+        simulation = Simulation(kind, seed, directory, waits=waits, standbys=standbys)
         simulation.run()
     return set(simulation.seen)
 
@@ -45,15 +45,21 @@ def test_every_commit_equals_duckdb_in_each_situation(kind: str, first: int, tmp
     assert not missing
 
 
+@pytest.mark.parametrize(("kind", "first"), [("sums", 10), ("python", 82)])
+def test_every_commit_equals_duckdb_after_takeovers_from_standbys(kind: str, first: int, tmp_path: Path) -> None:
+    seeds = range(first, first + 30)
+    assert any("takeover of held output" in simulate(kind, seed, tmp_path, standbys=True) for seed in seeds)
+
+
 @pytest.mark.prove
 @pytest.mark.parametrize("first", SEEDS.pieces())
 @pytest.mark.parametrize("kind", WORKLOADS)
 def test_every_commit_equals_duckdb(kind: str, first: int, tmp_path: Path) -> None:
-    SEEDS.run(first, lambda seed: simulate(kind, seed, tmp_path))
+    SEEDS.run(first, lambda seed: simulate(kind, seed, tmp_path, standbys=seed % 2 == 1))
 
 
 @pytest.mark.prove
 @pytest.mark.parametrize("first", WAITING_SEEDS.pieces())
 @pytest.mark.parametrize("kind", ["sql", "python"])
 def test_programs_with_windows_and_lookups_end_equal_to_duckdb(kind: str, first: int, tmp_path: Path) -> None:
-    WAITING_SEEDS.run(first, lambda seed: simulate(kind, seed, tmp_path, waits=True))
+    WAITING_SEEDS.run(first, lambda seed: simulate(kind, seed, tmp_path, waits=True, standbys=seed % 2 == 1))

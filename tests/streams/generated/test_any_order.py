@@ -30,6 +30,7 @@ class Group:
         self.topics = MemoryTopics(random.randint(1, 4))
         self.limits = Limits(random.choice([None, None, 5]), random.choice([AMPLE, 500]), AMPLE, AMPLE)
         self.job = job
+        self.standby_random = random.choice([None, Random(random.random())])
         self.processes = []
         self.written = []
         self.dropped = Counter()
@@ -54,7 +55,10 @@ class Group:
         for process in self.processes:
             self.commit(process)
         while len(self.processes) < size:
-            self.processes.append(SimulatedProcess(self.plan, self.topics, self.limits, self.random))
+            self.processes.append(
+                SimulatedProcess(self.plan, self.topics, self.limits, self.random, self.standby_random)
+            )
+            self.processes[-1].follow()
         for place in self.topics.places(self.plan.inputs):
             owner = self.random.choice(self.processes)
             for process in self.processes:

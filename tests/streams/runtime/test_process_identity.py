@@ -32,7 +32,7 @@ def test_a_restart_reuses_the_transactional_id_but_a_copied_directory_does_not(t
         first.joined("a-member")
     shutil.copytree(tmp_path / "state", tmp_path / "copy")
     with closing(ProcessIdentity("app", str(tmp_path / "state"))) as second:
-        assert (second.transactional_id, second.has_predecessor) == (first.transactional_id, False)
+        assert (second.transactional_id, second.predecessor) == (first.transactional_id, "")
     with closing(ProcessIdentity("app", str(tmp_path / "copy"))) as copied:
         assert copied.transactional_id != first.transactional_id
 
@@ -45,7 +45,7 @@ def test_a_killed_process_of_an_earlier_release_is_replaced_before_a_stopped_one
         path.write_text("app-1234\nmember\n")
         os.utime(path, (written, written))
     with closing(ProcessIdentity("app", str(tmp_path))) as restarted:
-        assert (restarted.transactional_id, restarted.has_predecessor) == ("app-1234", True)
+        assert (restarted.transactional_id, restarted.predecessor) == ("app-1234", "member")
     assert not expired.exists()
 
 

@@ -185,6 +185,7 @@ class AggregateStore(AggregateView):
         self.memory_bytes = 0
         self._budget = budget
         self._is_changed = False  # whether the store has changed since the last commit
+        self._is_standby = False
         self._disk: DiskStore | None = None
         self._dropped: set[int] = set()  # the removed windows that still have to be deleted from disk
         self._unpublished: set[int] = set()  # the windows that have changed since `view` was updated
@@ -398,8 +399,25 @@ class AggregateStore(AggregateView):
         windows = list(self._windows.values())
         return lambda: chain.from_iterable(layers.slices() for layers in windows), None
 
-    def close(self) -> None:
+    @property
+    def is_committed(self) -> bool:
+        return not self._is_changed
+
+    def show_retired(self) -> None:
+        """Make the retired windows visible again, as they are after a restore."""
+        self._unpublished.update(self.retired)
+        self.retired.clear()
+        self._sorted = None
+        self._publish()
+
+    def mark_standby(self, is_standby: bool) -> None:
+        """Say whether the store is a standby. A standby spills before the other stores, and ignores `close`."""
+        self._is_standby = is_standby
         if self._budget is not None:
+            self._budget.mark_standby(self, is_standby)
+
+    def close(self) -> None:
+        if self._budget is not None and not self._is_standby:
             self._budget.remove(self)
 
     def _open_disk(self, copied: str = "") -> tuple[DiskStore, SpilledRows]:

@@ -1,4 +1,4 @@
-"""Writes the changelog of an aggregation's state for one partition, and restores the state from it."""
+"""Writes the changelog of an aggregation's state for one partition."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence
 import msgspec
 import polars as pl
 
-from moldau.streams.aggregation.partial.aggregate_store import AggregateStore
 from moldau.streams.aggregation.partial.internal_formats import (
     SHAPE_KEY,
     TIMES_KEY,
@@ -15,20 +14,17 @@ from moldau.streams.aggregation.partial.internal_formats import (
     SourceTimes,
     TableCheckpoint,
     closing_record,
-    is_metadata,
-    restored_checkpoint,
 )
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
-from moldau.streams.aggregation.summaries import stored_values
+from moldau.streams.aggregation.partial.table_replica import TableReplica
 from moldau.streams.errors import StateMismatch
 from moldau.streams.execution.changelog_writer import ChangelogWriter
-from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.closed_windows import ClosedWindow, ClosedWindows
 from moldau.streams.state.revision_horizon import RevisionHorizon
 
 
 class TableChangelog:
-    """Writes and restores the changelog of an aggregation's state, for one partition.
+    """Writes the changelog of an aggregation's state, for one partition.
 
     `inputs` maps the table's input topics to their ids. `retracts` says that a later operator needs retractions.
     """
@@ -45,7 +41,7 @@ class TableChangelog:
         # has changed. Otherwise the table could retract early results that the previous run never sent.
         sends_early = retracts and aggregator.what.group.early_ms == 0
         self._grouping = aggregator.grouping + (" with early results" if sends_early else "")
-        self._has_shape = False
+        self.has_shape = False
         self._last_checkpoint = b""
         self._last_status: object = None  # what the last checkpoint depended on, besides the times of the sources
 
@@ -54,9 +50,9 @@ class TableChangelog:
 
     def put_encoded(self, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
         """Write rows to the changelog, preceded by the state schema if that has not been written yet."""
-        if not self._has_shape:
+        if not self.has_shape:
             self._write([SHAPE_KEY], [self._aggregator.shape.encode()], None)
-            self._has_shape = True
+            self.has_shape = True
         self._write(keys, values, self._reached)
 
     def _reached(self, offset: int) -> None:
@@ -100,48 +96,26 @@ class TableChangelog:
         `has_reports` says whether `times` may have changed since the last call.
         """
         held = horizon and horizon.stored
-        status = self._has_shape, has_time, held, closings.final_before, closings.cursor, *closings.expired
+        status = self.has_shape, has_time, held, closings.final_before, closings.cursor, *closings.expired
         if status == self._last_status and not has_reports:
             return
         self._last_status = status
         checkpoint = msgspec.msgpack.encode(self.checkpoint(times, closings, horizon))
-        if checkpoint != self._last_checkpoint and (self._has_shape or times.expected or has_time):
+        if checkpoint != self._last_checkpoint and (self.has_shape or times.expected or has_time):
             self._last_checkpoint = checkpoint
             self._write([TIMES_KEY], [checkpoint], None)
 
-    def restore(self, log: Changelog, store: AggregateStore) -> TableCheckpoint:
-        """Restore `store` and return the last checkpoint. Raise StateMismatch if the state does not fit the program."""
-        with stored_values(self._aggregator.what.name):
-            metadata = self._restore_rows(log, store)
+    def resume(self, replica: TableReplica, end: int) -> TableCheckpoint:
+        """Continue after the records that a replica has loaded, and return their last checkpoint.
+
+        Raise StateMismatch if the state does not fit the program.
+        """
         # If columns were added or removed, the changelog may have an old schema, so write the schema again.
-        self._has_shape = (SHAPE_KEY in metadata or log.saved is not None) and not self._aggregator.layout.is_edited
-        self.offset = log.end
-        stored = restored_checkpoint(metadata, log.saved.times if log.saved is not None else b"")
+        self.has_shape = replica.has_shape and not self._aggregator.layout.is_edited
+        self.offset = end
+        stored = replica.take_checkpoint()
         self._check(stored)
         return stored
-
-    def _restore_rows(self, log: Changelog, store: AggregateStore) -> dict[bytes, bytes | None]:
-        """Load the rows of the snapshot and changelog into `store`. Return the changelog's metadata records."""
-        if log.saved is not None:
-            if log.saved.spilled:
-                store.restore_spilled(log.saved.spilled)
-            for frame in log.saved.frames:
-                store.restore(self._aggregator.with_remainders(frame))
-        metadata: dict[bytes, bytes | None] = {}
-        for batch in log.batches():
-            last = {key: value for key, value in batch if key is not None}
-            metadata.update((key, value) for key, value in last.items() if is_metadata(key))
-            shape = (metadata.get(SHAPE_KEY) or b"").decode()
-            if shape not in ("", self._aggregator.shape, *self._aggregator.layout.earlier_shapes):
-                raise self._mismatch(f"it holds {shape}, and the program needs {self._aggregator.shape}")
-            store.restore(*self._format.decode_changes(last))
-        # Check types only at the end, because the changelog may have values of an old type that were overwritten later.
-        if self._aggregator.what.reduces:
-            for window in store.windows():
-                for rows in store.slices(window):
-                    self._aggregator.check(rows)
-        store.prepare_queries()
-        return metadata
 
     def _check(self, stored: TableCheckpoint) -> None:
         """Raise StateMismatch if the grouping or the input topics have changed since the checkpoint."""

@@ -1,7 +1,8 @@
 """Runs one partition of a table of partial aggregates, by coordinating these classes.
 
 AggregateStore   holds the rows
-TableChangelog   writes and restores the changelog
+TableReplica     loads the changelog
+TableChangelog   writes the changelog
 TableRows        merges partial aggregates into the rows, and emits results
 RowExpiry        finds expired rows in a table without windows
 TableWindows     closes and deletes windows when `WindowRules` asks for it
@@ -16,11 +17,10 @@ from collections.abc import Mapping, Sequence
 import msgspec
 import polars as pl
 
-from moldau.streams.aggregation.partial.aggregate_store import AggregateStore
 from moldau.streams.aggregation.partial.internal_formats import SourceTimes
-from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.aggregation.partial.row_expiry import RowExpiry
 from moldau.streams.aggregation.partial.table_changelog import TableChangelog
+from moldau.streams.aggregation.partial.table_replica import TableReplica
 from moldau.streams.aggregation.partial.table_rows import ResultWriter, TableRows
 from moldau.streams.aggregation.partial.table_windows import EarlyWriter, TableWindows
 from moldau.streams.aggregation.partial.window_view import window_view
@@ -28,9 +28,7 @@ from moldau.streams.dsl.plan import TablePlan
 from moldau.streams.dsl.topology import needs_old_values, needs_retractions
 from moldau.streams.execution.changelog_writer import ChangelogWriter
 from moldau.streams.execution.error_handling import ErrorPolicy
-from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.closed_windows import ClosedWindows
-from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.revision_horizon import RevisionHorizon
 from moldau.streams.state.row_tuples import Row
 from moldau.streams.state.snapshot_file import PendingSnapshot
@@ -38,7 +36,7 @@ from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
 
 class TablePartition:
-    """One partition of a table of partial aggregates. Call `restore` before using it."""
+    """One partition of a table of partial aggregates. Call `resume` before using it."""
 
     def __init__(
         self,
@@ -48,16 +46,17 @@ class TablePartition:
         early: EarlyWriter,
         policy: ErrorPolicy,
         inputs: Mapping[str, str],
-        memory: MemoryBudget,
+        replica: TableReplica,
     ) -> None:
-        """Set up an empty partition. `inputs` maps the input topics to their ids."""
+        """Set up a partition on a replica's store. `inputs` maps the input topics to their ids."""
         group = plan.what.group
         retracts = any(map(needs_retractions, plan.step.next))
         old_values = any(map(needs_old_values, plan.step.next))
-        self.aggregator = aggregator = Aggregator(plan.what, plan.layout)
+        self.aggregator = aggregator = replica.aggregator
         self.changelog = changelog.topic
         self.partition = changelog.partition
-        self.state = AggregateStore(aggregator, memory)
+        self.state = replica.store
+        self._replica = replica
         # Windows close as if event time had reached at least this value. A rebuild sets it, to close the windows whose
         # results were already emitted.
         self.least_closing = UNKNOWN
@@ -95,13 +94,13 @@ class TablePartition:
         """Whether the partition receives no records. Queries do not wait for an idle partition."""
         return self.progress.idle and self.progress.closing == UNKNOWN
 
-    def restore(self, log: Changelog, time: int, *, in_step: bool = False) -> None:
-        """Restore the state from the changelog. Raise StateMismatch if it does not fit the program.
+    def resume(self, end: int, time: int, *, in_step: bool = False) -> None:
+        """Start on the replica, which has the changelog up to `end`. Raise StateMismatch if it does not fit.
 
         `time` is the stream time of the source. It is used only if the input is not repartitioned. `in_step` is for
         `SourceTimes`.
         """
-        stored = self._log.restore(log, self.state)
+        stored = self._log.resume(self._replica, end)
         group = self.aggregator.what.group
         self.times = SourceTimes(stored.expected, stored.shown, in_step=in_step)
         if self.horizon is not None:
@@ -118,10 +117,21 @@ class TablePartition:
 
     def snapshot(self) -> PendingSnapshot:
         """Return a snapshot of the state as of the last commit."""
+        return PendingSnapshot(self.offset, self.aggregator.columns_shape, self._checkpoint(), *self.state.contents())
+
+    def as_replica(self) -> TableReplica | None:
+        if not self.state.is_committed:
+            return None
+        self._replica.load_checkpoint(self._checkpoint())
+        self._replica.has_shape = self._log.has_shape
+        self.state.show_retired()
+        return self._replica
+
+    def _checkpoint(self) -> bytes:
+        """Encode all state besides the rows."""
         checkpoint = self._log.checkpoint(self.times, self._closings, self.horizon)
         checkpoint.revisable = self._closings.revisable
-        times = msgspec.msgpack.encode(checkpoint)
-        return PendingSnapshot(self.offset, self.aggregator.columns_shape, times, *self.state.contents())
+        return msgspec.msgpack.encode(checkpoint)
 
     def only_merges(self, pane: int, progress: TimeProgress, now_ms: int) -> bool:
         """Return whether rows of a pane may be passed to `put_merged`, before a commit with these times."""

@@ -24,7 +24,6 @@ import msgspec
 from moldau.streams.execution.changelog_writer import ChangelogWriter
 from moldau.streams.state.changelog import Changelog, Pair
 from moldau.streams.state.keyed_store import KeyedStore, key_time, time_key
-from moldau.streams.state.memory_budget import MemoryBudget
 
 PREFIX = b"\xc1"
 # The assumed size of a row besides its data. It makes a limit in bytes bound the time for writing small rows too.
@@ -67,9 +66,9 @@ def current_row(data: bytes, epochs: Mapping[str, int]) -> HeldRow:
 class HeldRows:
     """The held rows of one partition. `size_bytes` is 0 exactly if there are none."""
 
-    def __init__(self, changelog: ChangelogWriter, memory: MemoryBudget, epochs: Mapping[str, int]) -> None:
+    def __init__(self, changelog: ChangelogWriter, store: KeyedStore, epochs: Mapping[str, int]) -> None:
         self.size_bytes = 0
-        self.store = KeyedStore(memory)
+        self.store = store
         self._changelog = changelog
         self._epochs = epochs
         self._epoch = max(epochs.values(), default=0)
@@ -128,14 +127,18 @@ def held_pairs(records: Iterable[Pair]) -> list[Pair]:
     return [(key[1:], value) for key, value in records if key and key[0] == PREFIX[0]]
 
 
+def own_pairs(batch: Sequence[Pair], restore: Callable[[list[Pair]], object]) -> Sequence[Pair]:
+    """Return a table's own changelog records, and pass the records of held rows to `restore`."""
+    if not (held := held_pairs(batch)):
+        return batch
+    restore(held)
+    return [pair for pair in batch if not (pair[0] and pair[0][0] == PREFIX[0])]
+
+
 def without_held_rows(log: Changelog, restore: Callable[[list[Pair]], object]) -> Changelog:
     """Return a table's own part of its changelog. While that is read, `restore` gets the records of held rows."""
 
     def batches() -> Iterator[Sequence[Pair]]:
-        for batch in log.batches():
-            if held := held_pairs(batch):
-                restore(held)
-                batch = [pair for pair in batch if not (pair[0] and pair[0][0] == PREFIX[0])]
-            yield batch
+        return (own_pairs(batch, restore) for batch in log.batches())
 
     return log._replace(batches=batches)

@@ -12,6 +12,7 @@ from moldau.streams.aggregation.partial.combined_partitions import CombinedParti
 from moldau.streams.aggregation.partial.internal_formats import RepartitionFormat, SourceTimes
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.aggregation.partial.table_partition import TablePartition
+from moldau.streams.aggregation.partial.table_replica import TableReplica
 from moldau.streams.columnar.batch import HEADERS, KEY
 from moldau.streams.columnar.frames import constant_column
 from moldau.streams.columnar.owners import Owners, concat_owned, owner_at, split_rows
@@ -78,15 +79,19 @@ class AggregationStage:
 
     def restore(self, partition: int, time: int, logs: Logs) -> TablePartition:
         """Open a partition. `time` is the source's stream time, or UNKNOWN if the input is repartitioned."""
+        log = logs[self.plan.changelog]
+        replica = log.standby or TableReplica(self.plan, self._memory)
+        assert isinstance(replica, TableReplica)
+        log.read_into(replica)
         results = partial(self._emit, partition)
         early = partial(self._combined.defer_early, partition)
         table = TablePartition(
-            self.plan, self._changelog(partition), results, early, self.flow.policy, self._inputs, self._memory
+            self.plan, self._changelog(partition), results, early, self.flow.policy, self._inputs, replica
         )
         table.owns_total = partition == self._total_partition
         self.partitions[partition] = table
         table.horizon = self._horizon
-        table.restore(logs[self.plan.changelog], time, in_step=self.in_step)
+        table.resume(log.end, time, in_step=self.in_step)
         return table
 
     def close(self, partition: int) -> None:

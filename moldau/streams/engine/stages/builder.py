@@ -34,6 +34,7 @@ from moldau.streams.engine.stages.stage import Stage
 from moldau.streams.engine.subtopology import Subtopology
 from moldau.streams.execution.changelog_writer import ChangelogWriter
 from moldau.streams.execution.error_handling import ErrorPolicy
+from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.revision_horizon import RevisionHorizon
 
 _SHUFFLE_WRITERS: dict[type, type[ShuffleWriter]] = {
@@ -72,8 +73,10 @@ class StageBuilder:
     def changelog(self, topic: str, partition: int) -> ChangelogWriter:
         return ChangelogWriter(topic, partition, self._engine.write, self._engine.write_changes)
 
-    def held_rows(self, changelog: str, partition: int) -> HeldRows:
-        return HeldRows(self.changelog(changelog, partition), self._engine.memory, self._plan.output_epochs)
+    def held_rows(self, changelog: str, partition: int, store: KeyedStore | None = None) -> HeldRows:
+        """Create a partition's held rows, in a standby's store or in a new one."""
+        store = store or KeyedStore(self._engine.memory)
+        return HeldRows(self.changelog(changelog, partition), store, self._plan.output_epochs)
 
     def _source(self, topic: str) -> SourceStage:
         engine = self._engine

@@ -1,0 +1,1 @@
+"""The pause of a stream program with large state while processes join, stop and are killed."""
