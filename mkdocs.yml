@@ -112,6 +112,7 @@ nav:
       - streams/errors.md
       - streams/queries.md
       - streams/running.md
+      - streams/deploying.md
       - streams/migrating.md
   - SQL:
       - sql/index.md

@@ -78,7 +78,7 @@ class Reader:
             assert argument or name != "skip", "say why the sample cannot run"
             self._mode = name
         elif name == "stop":
-            self._shell.interrupt()
+            self._shell.interrupt({"": -1, "oldest": 0}[argument])
         elif name == "run":
             self._shell.run(Command(argument))
         elif name == "needs":

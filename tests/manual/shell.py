@@ -113,14 +113,14 @@ class Shell:
         )
         assert (missing := job.missing_line()) is None, f"`{command.text}` ended without the line {missing!r}"
 
-    def interrupt(self):
-        """Press Ctrl-C in the newest terminal."""
-        job = self.background[-1]
+    def interrupt(self, terminal=-1):
+        """Press Ctrl-C in a terminal, by default in the newest."""
+        job = self.background[terminal]
         assert job.process.poll() is None, f"this ended by itself:\n{job.transcript()}"
         os.killpg(job.process.pid, signal.SIGINT)
         status = job.wait()
         assert status in (0, 130, -signal.SIGINT), f"exit code {status} after Ctrl-C:\n{job.transcript()}"
-        self._show(self.background.pop())
+        self._show(self.background.pop(terminal))
 
     def close(self):
         """Kill the commands that a failed page has left running."""

@@ -43,7 +43,10 @@ _SESSION_TIMEOUT_MS = 9000  # how long until other processes take over from a ki
 # A member learns of a rebalance from its heartbeat. With standbys, that is most of the pause in a handover.
 _HEARTBEAT_MS = 1000
 _STANDBY_HEARTBEAT_MS = 200
+# librdkafka joins at most once a second, and a partition moves only in the second of two rebalances.
+_REJOIN_S = 1.0
 _MEMBERS_CHECK_S = 1.0  # how often a process that catches up checks whether others still work
+_CONFLICT_CHECK_S = 0.2  # how often it checks whether the processes that it cannot join have stopped
 _RESTORE_SLICE_S = 0.3  # a restore pauses after this long, so that the open tasks can work for one commit interval
 # How long a new member without partitions waits for a second rebalance. In the first rebalance, the previous owners
 # only give up the partitions.
@@ -118,6 +121,7 @@ class GroupMembership:
         self._renew_s = time.monotonic() + _RENEW_OFFSETS_S
         self._is_revoked = False  # true while an eager rebalance is in progress
         self._is_closing = False
+        self._is_revoking = False  # true while tasks work inside the consumer's callback
         self._slice_due_s = 0.0
         self._is_lost = False
         self._restorer: StateRestorer | None = None
@@ -177,8 +181,14 @@ class GroupMembership:
 
     def fetch_committed(self, place: Partition) -> int:
         """Fetch the group's current offset for a partition. Raise KafkaException if the request fails."""
-        (stored,) = self._consumer.committed([TopicPartition(*place)], _REQUEST_TIMEOUT_S)
+        (stored,) = self._fetch_offsets([place])
         return stored.offset
+
+    def _fetch_offsets(self, places: Iterable[Partition]) -> list[TopicPartition]:
+        """Fetch the group's offsets. Raise KafkaError inside a rebalance callback, where that would end the process."""
+        if self._is_revoking:
+            raise KafkaError(ErrorCode.REBALANCE_IN_PROGRESS, "the group's offsets are needed during a rebalance")
+        return self._consumer.committed([TopicPartition(*place) for place in places], _REQUEST_TIMEOUT_S)
 
     def subscribe(self, engine: StreamEngine) -> None:
         """Begin to join the group. With standbys, catch up with the other processes first."""
@@ -204,6 +214,20 @@ class GroupMembership:
             self._poll_while_catching_up()
             self._identity.remove_predecessor(self._worker.connection)  # lets the others take over its partitions
             standbys.catch_up(self._poll_while_catching_up)
+            while (conflict := self._conflict()) and not self._worker.stopping.wait(_CONFLICT_CHECK_S):
+                if conflict != self.problem:
+                    logger.warning("%s", conflict)
+                self.problem = conflict
+                standbys.follow(())
+        self.problem = ""
+
+    def _conflict(self) -> str:
+        """Return why this process cannot share the tasks with the group's members, or an empty string."""
+        try:
+            self._assignor.check(self._members())
+        except KafkaError as error:
+            return str(error)
+        return ""
 
     def _poll_while_catching_up(self) -> None:
         """Raise RestoreInterrupted after a stop request, or if no other process is in the group."""
@@ -312,6 +336,8 @@ class GroupMembership:
     def _revoke(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
         """Commit the pending work, and give up the revoked partitions."""
         # Make no blocking consumer call here: confluent-kafka would abort the process at this poll's next callback.
+        if self.is_running and self._standbys is not None and self.is_cooperative and self._tasks(partitions):
+            self._work_until_rejoin()
         if self.owns_partitions:
             self._runner.commit()
         if not self.is_cooperative:
@@ -325,6 +351,16 @@ class GroupMembership:
             self._assigned = list(self._owned)
             self._release(self.open - self._owned)
         consumer.incremental_unassign(partitions)
+
+    def _work_until_rejoin(self) -> None:
+        """Keep running the revoked tasks until the consumer can rejoin. No other member can have them before that."""
+        until_s = time.monotonic() + _REJOIN_S
+        self._is_revoking = True
+        try:
+            while time.monotonic() < until_s and not self._worker.stopping.is_requested:
+                self._runner.work_for_an_interval()
+        finally:
+            self._is_revoking = False
 
     def _lose(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
         # Do not commit. Other members reprocess the uncommitted records, and may already have done so.
@@ -375,8 +411,7 @@ class GroupMembership:
         self._check_keyed_topics()
         self.confirm_state()
         self._slice_due_s = time.monotonic() + _RESTORE_SLICE_S
-        asked = [TopicPartition(topic, partition) for topic, partition in new]
-        known = self._consumer.committed(asked, _REQUEST_TIMEOUT_S)
+        known = self._fetch_offsets(new)
         metadata = {place: stored.metadata or "" for place, stored in zip(new, known, strict=True)}
         offsets = {place: stored.offset for place, stored in zip(new, known, strict=True)}
         self._engine.start_offsets |= {(at.topic, at.partition): start_offset(at.metadata or "") for at in known}
@@ -401,7 +436,7 @@ class GroupMembership:
         This member can miss a whole rebalance without noticing. Meanwhile, another member may have processed this
         member's partitions and committed later offsets.
         """
-        for stored in self._consumer.committed([TopicPartition(*place) for place in self.open], _REQUEST_TIMEOUT_S):
+        for stored in self._fetch_offsets(self.open):
             if stored.offset != self._stored_offsets[stored.topic, stored.partition]:
                 reason = f"another member has read {stored.topic} meanwhile, or the cluster was restored from a backup"
                 raise KafkaError(ErrorCode.ILLEGAL_GENERATION, reason)
@@ -412,8 +447,8 @@ class GroupMembership:
         The check always reads the metadata of partition 0's committed offset, even if another process owns that
         partition. This process's own partitions may all be new, and then have no committed offsets to check.
         """
-        if firsts := [TopicPartition(topic, 0) for topic in self.ids.keyed]:
-            for stored in self._consumer.committed(firsts, _REQUEST_TIMEOUT_S):
+        if firsts := [(topic, 0) for topic in self.ids.keyed]:
+            for stored in self._fetch_offsets(firsts):
                 self.ids.times(stored.topic, stored.metadata or "")
 
     def _restore(

@@ -606,9 +606,9 @@ class WorkerSession:
         self.activity = WorkerActivity(time.monotonic() + within_s)
 
     def work_for_an_interval(self) -> None:
-        """Process records for one commit interval while other tasks are still being restored.
+        """Process records for one commit interval during a rebalance.
 
-        No snapshot is taken, because some state is incomplete.
+        No snapshot is taken, because some state may be incomplete.
         """
         due = time.monotonic() + self._commit_interval_s
         self._read()

@@ -16,6 +16,7 @@ from dataclasses import replace
 from functools import partial
 from http.client import HTTPConnection
 from pathlib import Path
+from traceback import extract_stack
 from unittest.mock import Mock
 
 import pytest
@@ -30,6 +31,7 @@ from moldau.client.groups.group_admin import CLASSIC, describe_group
 from moldau.client.net import tls_renewal
 from moldau.core.base.errors import MoldauError
 from moldau.eventstore import Projection, Recorded, Store, Subscription
+from moldau.eventstore.subscriptions.status import SubscriptionStatus
 from moldau.registry.server import RegistryServer, RegistrySettings
 from moldau.serialization.registry_client import RegistryClient
 from moldau.streams import App
@@ -306,6 +308,20 @@ def stream_program(connection: Connection, _directory: Path) -> Iterator[Check]:
         yield check
 
 
+def waiting_places(loop: asyncio.AbstractEventLoop) -> list[str]:
+    """Return where each thread and each task of the loop is. A stalled subscription logs nothing."""
+    places = [
+        " < ".join(f"{at.name}:{at.lineno}" for at in extract_stack(top)[::-1])
+        for top in sys._current_frames().values()
+    ]
+    for task in asyncio.all_tasks(loop):
+        chain = [task.get_coro()]
+        while hasattr(chain[-1].cr_await, "cr_await"):
+            chain.append(chain[-1].cr_await)
+        places.append(" < ".join(f"{call.__name__}:{call.cr_frame.f_lineno}" for call in reversed(chain)))
+    return places
+
+
 @contextmanager
 def event_store(connection: Connection, directory: Path) -> Iterator[Check]:
     async def handle(recorded: Recorded[Opened]) -> None:
@@ -317,11 +333,12 @@ def event_store(connection: Connection, directory: Path) -> Iterator[Check]:
 
     def check(word: str) -> None:
         asyncio.run(append(word))
-        wait_until(lambda: word in handled and word in projected)
+        wait_until(lambda: word in handled and word in projected, state=lambda: (status, waiting_places(loops[0])))
 
     async def work() -> None:
         async with store() as events, asyncio.TaskGroup() as group:
-            runs = (subscription.run(events), view.run(events, f"sqlite:///{directory}/view.db"))
+            loops.append(asyncio.get_running_loop())
+            runs = (subscription.run(events, status=status), view.run(events, f"sqlite:///{directory}/view.db"))
             tasks = [group.create_task(run) for run in runs]
             await asyncio.to_thread(stopping.wait, 400)
             for task in tasks:
@@ -333,6 +350,8 @@ def event_store(connection: Connection, directory: Path) -> Iterator[Check]:
     subscription = Subscription("s")
     view = Projection("v", [])
     stopping = ShutdownFlag()
+    status = SubscriptionStatus("s", "accounts")
+    loops = []
     handled = []
     projected = []
     subscription.on(Opened)(handle)

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import signal
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
+from random import Random
 
 import pytest
 
 from moldau.client.config import Connection
+from moldau.client.groups.group_admin import CLASSIC, describe_group
 from tests.streams.consistency.broker_commits import Transaction, read_transactions
 from tests.streams.consistency.commits import Commit, CommitChecker, Partition
 from tests.streams.consistency.workloads import WORKLOADS, Workload
+from tests.streams.generated.runners import load_app
 from tests.support import requirements
 from tests.support.apps.stream_processes import BROKER, PARTITIONS, Program
 from tests.support.brokers.broker_under_test import KINDS
@@ -29,6 +33,7 @@ from tests.support.wire.topic_admin import delete_records, make_topic
 pytestmark = pytest.mark.prove
 
 RELEASE_0_5 = "8e0d02014"
+RELEASE_0_6 = "af202eb6b"
 RECORDS = 140
 # The records are years old, so retention must not run.
 SETTINGS = {**BROKER, **SMALL_INTERNAL_TOPICS, "log.initial.task.delay.ms": "86400000"}
@@ -50,6 +55,7 @@ class Group(ExitStack):
         self._wire = self.enter_context(Wire("127.0.0.1", broker.port))
         self._path = directory / "generated_program.py"
         self._path.write_text(workload.text)
+        self._app = load_app(workload.text, directory).name
         self._programs: list[Program] = []
         self._unsent = deque(workload.inputs)
         self._ends = Counter[Partition]()
@@ -61,11 +67,11 @@ class Group(ExitStack):
     def limit_handover(self) -> None:
         self._path.write_text(self._workload.text + SMALL_HANDOVER)
 
-    def start(self, *release: Path) -> Program:
+    def start(self, *release: Path, standby: bool = False) -> Program:
         log = self._path.with_name(f"process-{time.time_ns()}.log")
-        program = Program(
-            f"{self._path.stem}:app", self._connection.bootstrap, log, paths=(self._path.parent, *release)
-        )
+        flags = ["-X", "moldau.standby=true", "-X", f"state.dir={log.with_suffix('')}"] if standby else []
+        paths = self._path.parent, *release
+        program = Program(f"{self._path.stem}:app", self._connection.bootstrap, log, paths=paths, flags=flags)
         self.callback(program.end)
         self._programs.append(program)
         return program
@@ -103,6 +109,32 @@ class Group(ExitStack):
         self.work(15)
         self._wait_until(lambda: self._takeover_ms(since_ms, killed_ms))
         self._shared.append(range(since_ms, self._takeover_ms(since_ms, killed_ms)))
+
+    def disturb(self, event: str, random: Random) -> None:
+        """Add a process with standbys, and then stop, freeze or kill one while records arrive."""
+        self._shared.append(range(_now_ms(), 1 << 62))
+        added = self.start(standby=True)
+        self._wait_until(lambda: "took over" in added.log)
+        self.work(3, 6)
+        self.send(6)
+        if event == "freeze":
+            leaver = random.choice(self._programs)
+            leaver.signal(signal.SIGSTOP)
+            self.work(4)
+            self._wait_until(lambda: self._members() == 1)
+            self.send(4)
+            leaver.signal(signal.SIGCONT)  # It tries to commit what it had read.
+            self._wait_until(lambda: self._members() == 2)
+            self.work(4)
+        self._programs.remove(leaver := random.choice(self._programs))
+        if event == "kill":
+            leaver.kill()
+        else:
+            assert leaver.stop() == 0
+        self.work(6)
+
+    def _members(self) -> int:
+        return len(describe_group(self._connection, self._app, CLASSIC).members)
 
     def finish(self) -> CommitChecker:
         """Send the remaining records, stop the last process when its views are complete, and check all commits."""
@@ -197,6 +229,29 @@ def test_commits_stay_right_through_kills_and_rebalances(group: Group, steps: st
     group.share()
     group.work(1, 3, 8, 2, 5)
     result(checked_commits=group.finish().checked_writes)
+
+
+def test_views_stay_right_while_processes_with_standbys_come_and_go(group: Group, seed: int, monkeypatch) -> None:
+    monkeypatch.setenv("MOLDAU_LOG_LEVEL", "INFO")
+    random = Random(seed)
+    if random.random() < 0.5:
+        group.limit_handover()
+    group.start(standby=True)
+    group.work(20)
+    for event in random.sample(["stop", "freeze", "kill"], 3):
+        group.disturb(event, random)
+    group.finish()
+
+
+@pytest.mark.old_defaults
+def test_a_process_with_standbys_shares_the_work_with_one_of_0_6(
+    group: Group, seed: int, tmp_path: Path, monkeypatch
+) -> None:
+    monkeypatch.setenv("MOLDAU_LOG_LEVEL", "INFO")
+    group.start(source_of(RELEASE_0_6, tmp_path))
+    group.work(20)
+    group.disturb("stop", Random(seed))
+    group.finish()
 
 
 @pytest.mark.old_defaults

@@ -147,3 +147,13 @@ def test_stores_that_wait_for_revisions_spill_early_without_making_transactions_
     budget.add_waiting(stores[1], 1)
     budget.enforce()
     assert ([store.memory_bytes // MIB for store in stores], budget.is_tight) == ([100, 100, 0], False)
+
+
+def test_standbys_spill_before_larger_stores():
+    budget = MemoryBudget(228 * MIB)
+    running, standby = Store(90 * MIB), Store(20 * MIB)
+    budget.add(running)
+    budget.add(standby)
+    budget.mark_standby(standby, True)
+    budget.enforce()
+    assert (running.memory_bytes, standby.memory_bytes) == (90 * MIB, 0)

@@ -64,8 +64,10 @@ class Outputs:
 class Program:
     """One process of a program, which a kill only interrupts. It imports from `paths` before the checkout."""
 
-    def __init__(self, app: str, address: str, log: Path, *, paths: Sequence[Path] = ()) -> None:
-        self._command = [sys.executable, "-m", "moldau", "streams", "run", app]
+    def __init__(
+        self, app: str, address: str, log: Path, *, paths: Sequence[Path] = (), flags: Sequence[str] = ()
+    ) -> None:
+        self._command = [sys.executable, "-m", "moldau", "streams", "run", app, *flags]
         self._command += ["-b", address, *(part for pair in CLIENT.items() for part in ("-X", "=".join(pair)))]
         self._log = log
         self._paths = paths
@@ -82,6 +84,13 @@ class Program:
     def kill(self) -> None:
         self.check()
         self.end()
+
+    def signal(self, number: int) -> None:
+        self._process.send_signal(number)
+
+    @property
+    def log(self) -> str:
+        return self._log.read_text()
 
     def end(self) -> None:
         self._process.kill()
