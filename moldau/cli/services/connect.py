@@ -33,12 +33,12 @@ if TYPE_CHECKING:
     from moldau.cli.common.readiness import StartProgress
     from moldau.client.config import Connection
     from moldau.connect.cluster.member import ClusterMember
-    from moldau.connect.runtime.api.rest import RestApi
     from moldau.connect.runtime.connector_file import ConnectorFile
     from moldau.connect.runtime.worker import ConnectWorker
     from moldau.connect.runtime.worker_settings import WorkerSettings
     from moldau.security.redaction import Redactor
     from moldau.worker.listener import ListenerSecurity
+    from moldau.worker.rest import RestRoute
     from moldau.worker.rest_server import RestServer
 
 _CONNECTOR_START_S = 30.0  # after this time, a connector that is still starting is reported as a problem
@@ -68,6 +68,7 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
     sys.path.insert(0, os.getcwd())  # make the user's own connector classes importable
     from moldau.cli.common.readiness import notify_interrupted, notify_ready, notify_waiting
     from moldau.connect.runtime import config_files
+    from moldau.connect.runtime.api.readiness import with_readiness
     from moldau.connect.runtime.api.rest import RestApi
     from moldau.connect.runtime.worker import ConnectWorker
     from moldau.connect.runtime.worker_settings import WorkerSettings
@@ -100,7 +101,9 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
     kept = _connector_file(settings, connection, contents) if is_alone else None
     worker = ConnectWorker(settings, connection, once=once, file=kept)
     api = RestApi(worker, lambda: worker_id)
-    listener = _listener(api, worker, security.over(settings.security))
+    loaded = threading.Event()
+    stopping = ShutdownFlag()
+    listener = _listener(with_readiness(api.routes(), loaded, stopping), worker, security.over(settings.security))
     worker_id = _worker_id(settings, listener.address)
     cluster = None
     if settings.config_topic and not once:
@@ -108,17 +111,15 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
 
         api.cluster = herder = ClusterHerder(settings, connection, worker_id, lambda: worker.connectors)
         cluster = herder.member
-    stopping = ShutdownFlag()
     with shutdown_on_signals(stopping), _stop_sources_on_signal(worker, cluster):
         try:
+            listener.start()
             if cluster is not None:
                 cluster.join([config["name"] for config in configs.connectors], stopping.wait)
-            # Create the connectors before the REST API starts. An early request could otherwise fail to find a
-            # connector, or create another one with the same name.
             for config in configs.connectors:
                 worker.create(config)
             worker.restore()
-            listener.start()
+            loaded.set()
             names = ", ".join(worker.views()) or "none yet"
             if cluster is not None:
                 names = f"those of group {settings.group}" + "".join(f", {name}" for name in worker.connectors)
@@ -249,7 +250,7 @@ def _worker_id(settings: WorkerSettings, address: str) -> str:
     return f"{settings.advertised_host or host}:{settings.advertised_port or port}"
 
 
-def _listener(api: RestApi, worker: ConnectWorker, security: ListenerSecurity) -> RestServer:
+def _listener(routes: list[RestRoute], worker: ConnectWorker, security: ListenerSecurity) -> RestServer:
     """Open the server for the worker's REST API, at the address in the setting `listeners`."""
     from moldau.worker.listener import open_listener
 
@@ -269,7 +270,7 @@ def _listener(api: RestApi, worker: ConnectWorker, security: ListenerSecurity) -
         exposure = "run code as this worker"
         depth_max = worker.settings.json_depth_max
         return open_listener(
-            host, port, api.routes(), worker.connection, security, exposure=exposure, json_depth_max=depth_max
+            host, port, routes, worker.connection, security, exposure=exposure, json_depth_max=depth_max
         )
     except OSError as error:
         raise CliError(

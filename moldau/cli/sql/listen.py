@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import signal
-from collections.abc import Callable
-from contextlib import closing, suppress
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -22,6 +23,7 @@ from moldau.worker.log_setup import set_up_logging
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
+    from moldau.worker.rest import RestRoute
 
 _COUNT = click.IntRange(1)
 _DIALECT_ADVICE = (
@@ -49,6 +51,7 @@ def listen_options(command: F) -> F:
     options: list[Callable[[F], F]] = [
         click.option("--listen", metavar="[HOST:]PORT", help="Serve PostgreSQL's protocol, with the next options."),
         click.option("--certificate", metavar="PATH", help="A PEM file, or a directory with tls.key and tls.crt."),
+        click.option("--readiness", metavar="[HOST:]PORT", help="Serve the HTTP route /readyz at this address."),
         file_option("--masking", help="A TOML file that lists record fields to hide."),
         click.option(
             "--dialect",
@@ -80,16 +83,17 @@ def serve(connection: Connection, registry: str, flags: dict[str, Any]) -> None:
     """Serve the PostgreSQL port until SIGTERM or Ctrl-C. `flags` has the values of the `listen_options`."""
     from moldau.cli.common.addresses import join_address
     from moldau.cli.common.readiness import notify_ready
-    from moldau.client.config import split_address
     from moldau.client.errors import Unreachable
     from moldau.client.net.user_logins import LoginTarget
     from moldau.serialization import masking
     from moldau.serialization.settings import is_serializer_setting
     from moldau.sql.postgres.backend import Backend
     from moldau.sql.postgres.protocol.settings import DEFAULTS, POSTGRES_DEFAULTS
+    from moldau.sql.postgres.readiness import why_not_ready
     from moldau.sql.postgres.server import PostgresServer
     from moldau.worker.certificate import ReloadingCertificate
     from moldau.worker.listener import is_loopback
+    from moldau.worker.readiness import readiness_route
     from moldau.worker.rest_server import listen
     from moldau.worker.shutdown import signal_handler
 
@@ -97,7 +101,7 @@ def serve(connection: Connection, registry: str, flags: dict[str, Any]) -> None:
     flags = flags | supplied_settings(chosen_set(flags["defaults"]), Part.SQL_PORT, given)
     start_part_log()
     set_up_logging()
-    host, port = split_address(flags["listen"] if ":" in flags["listen"] else f"127.0.0.1:{flags['listen']}")
+    host, port = _address(flags["listen"])
     key_password = connection.settings.get("ssl.key.password", "")
     tls = ReloadingCertificate(flags["certificate"], key_password).context if flags["certificate"] else None
     rules = masking.read(flags["masking"]) if flags["masking"] else masking.MaskingRules()
@@ -124,10 +128,43 @@ def serve(connection: Connection, registry: str, flags: dict[str, Any]) -> None:
         else:
             message(_DIALECT_ADVICE)
         server = PostgresServer(listener, backend, tls, limits, defaults)
-        with listener, signal_handler(lambda *_: server.stop(), (signal.SIGINT, signal.SIGTERM)):
+        readiness = readiness_route(
+            partial(why_not_ready, backend, has_certificate=tls is not None), lambda: server.is_stopping
+        )
+        with (
+            listener,
+            _serving(readiness, flags["readiness"]),
+            signal_handler(lambda *_: server.stop(), (signal.SIGINT, signal.SIGTERM)),
+        ):
             message(f"SQL is ready: postgresql://{join_address(host, listener.getsockname()[1])}/moldau")
             notify_ready()
             server.serve()
+
+
+def _address(text: str) -> tuple[str, int]:
+    """Parse [HOST:]PORT. The default host is the loopback address."""
+    from moldau.client.config import split_address
+
+    return split_address(text if ":" in text else f"127.0.0.1:{text}")
+
+
+@contextmanager
+def _serving(readiness: RestRoute, address: str | None) -> Iterator[None]:
+    """Serve the readiness route over HTTP during the block, if there is an address."""
+    from moldau.worker.rest_server import RestServer
+
+    if not address:
+        yield
+        return
+    host, port = _address(address)
+    try:
+        # Any host name is accepted, because the route shows nothing that a web page must not read.
+        server = RestServer(host, port, [readiness], names=["*"])
+    except OSError as error:
+        raise CliError(f"cannot listen on {host}:{port}: {error.strerror}; change --readiness") from None
+    with closing(server):
+        server.start()
+        yield
 
 
 def _query_limits(flags: dict[str, Any]) -> SqlLimits:

@@ -75,6 +75,10 @@ class PostgresServer:
         """Make `serve` return. Any thread may call this method."""
         self._stopped.set()
 
+    @property
+    def is_stopping(self) -> bool:
+        return self._stopped.is_set()
+
     def _start(self, channel: Channel) -> None:
         """Start a thread for a new client, or reject the client if too many others are logging in.
 

@@ -14,6 +14,7 @@ from moldau.core.base.prometheus import Gauges, Sample
 from moldau.security.acl import AclOperation
 from moldau.streams.metrics import RECORDS
 from moldau.worker.access import any_user, anyone, metrics_route, require_group
+from moldau.worker.readiness import readiness_route
 from moldau.worker.rest import RestError, RestRequest, RestRoute, route
 
 
@@ -43,6 +44,7 @@ class FaustStatus(faust.Sensor):  # type: ignore[misc]
         return [
             route("GET", STATUS_PATH, self._status, any_user),
             route("GET", "/health", self._health, anyone),
+            readiness_route(self._why_not_ready, lambda: bool(self._app.should_stop)),
             metrics_route(metrics),
         ]
 
@@ -84,6 +86,10 @@ class FaustStatus(faust.Sensor):  # type: ignore[misc]
         if not self.has_started:
             raise RestError(503, "the program is not running yet")
         return {"status": "healthy"}
+
+    def _why_not_ready(self) -> str:
+        is_running = self.has_started and not self._app.rebalancing
+        return "" if is_running else "it is joining its consumer group, or recovering its tables"
 
     def _samples(self) -> Iterator[Sample]:
         for topic, count in dict(self._read).items():

@@ -4,15 +4,21 @@ from __future__ import annotations
 
 import json
 import socket
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.connect import Secret, Setting, SourceBatch
+from moldau.connect.runtime.api.readiness import LOADING
+from moldau.connect.runtime.worker import ConnectWorker
+from tests.support.apps.connect_cluster import ConnectApi
 from tests.support.apps.connectors import Lines, written
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.ports import free_port
 
 WORKER = "listeners=http://127.0.0.1:0\noffset.storage.partitions=1\n"
 
@@ -40,6 +46,37 @@ def test_lines_travel_from_a_source_to_a_sink(tmp_path: Path, capsys: pytest.Cap
     said = capsys.readouterr().err
     assert "connectors: lines; status: http://127.0.0.1:" in said
     assert "ignored worker settings: plugin.path" in said
+
+
+@pytest.mark.slow
+def test_a_loading_worker_answers_probes_and_holds_back_other_requests(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    api = ConnectApi(f"127.0.0.1:{free_port()}")
+    (tmp_path / "in").touch()
+    worker, source = files(tmp_path)
+    Path(worker).write_text(WORKER.replace("127.0.0.1:0", api.address))
+    create = ConnectWorker.create
+    early: list[Future[Any]] = []
+    responses = []
+
+    def create_after_requests(self: ConnectWorker, config: dict[str, str]) -> None:
+        early.append(threads.submit(api, "GET", "/connectors"))
+        responses.append(api("GET", "/readyz"))
+        create(self, config)
+
+    def probe(*_: object) -> None:
+        responses.extend([early[0].result(), api("GET", "/readyz")])
+
+    monkeypatch.setattr(ConnectWorker, "create", create_after_requests)
+    monkeypatch.setattr(ConnectWorker, "wait", probe)
+    with InProcessBroker(tmp_path / "broker") as broker, ThreadPoolExecutor(1) as threads:
+        assert run(["connect", "run", "--once", worker, source, "-b", f"127.0.0.1:{broker.port}"]) == Exit.OK
+    assert responses == [
+        (503, {"ready": False, "reasons": [LOADING]}),
+        (200, ["lines"]),
+        (200, {"ready": True, "reasons": []}),
+    ]
 
 
 def test_every_wrong_setting_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -87,6 +87,8 @@ def test_a_faust_app_runs_with_our_settings_and_its_tables_are_ours_too(tmp_path
         project.wait_for(lambda: topic_sizes(connection, changelogs) == dict.fromkeys(changelogs, 3), "changelogs")
         assert (status()["state"], status()["records_in"]["orders"]) == ("running", 3)
         assert [step["text"] for step in status()["steps"]] == ["read orders", "agent shop.add"]
+        with urllib.request.urlopen(f"{project.addresses['streams.shop']}/readyz", timeout=30) as response:
+            assert json.load(response)["ready"]
         with pytest.raises(urllib.error.HTTPError, match="401") as raised:
             status("wrong")
         raised.value.close()

@@ -1,7 +1,7 @@
 """Serves Kafka Connect's REST API, so that tools written for Kafka Connect work unchanged.
 
 Moldau adds `/metrics`, `/activity`, `/connectors/NAME/config/compare` and `/connectors/NAME/repair`. The module
-`rest_views` decides what a caller may see.
+`rest_views` decides what a caller may see, and `readiness` adds `/readyz`.
 """
 
 from __future__ import annotations
