@@ -18,7 +18,7 @@ from moldau.core.base.errors import ConfigError
 from moldau.worker.access import guarded
 from moldau.worker.authentication import BrokerAuthenticator, uses_sasl
 from moldau.worker.certificate import ReloadingCertificate
-from moldau.worker.rest import JSON_DEPTH_MAX, RestRoute
+from moldau.worker.rest import JSON_DEPTH_MAX, REQUESTS_MAX, RestRoute
 
 if TYPE_CHECKING:
     from moldau.worker.rest_server import RestServer
@@ -66,6 +66,7 @@ def open_listener(
     *,
     exposure: str,
     json_depth_max: int = JSON_DEPTH_MAX,
+    requests_max: int = REQUESTS_MAX,
 ) -> RestServer:
     """Return an HTTP server that is bound and ready to `start`.
 
@@ -86,7 +87,9 @@ def open_listener(
     tls = ReloadingCertificate(security.certificate, key_password).context if security.certificate else None
     names = ["*"] if security.login else security.names
     try:
-        server = RestServer(host, port, routes, names=names, tls=tls, json_depth_max=json_depth_max)
+        server = RestServer(
+            host, port, routes, names=names, tls=tls, json_depth_max=json_depth_max, requests_max=requests_max
+        )
     except OSError as error:
         raise CannotListen(error.errno, error.strerror or str(error), f"{host}:{port}") from None
     if not is_loopback(split_address(server.address)[0]):

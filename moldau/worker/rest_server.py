@@ -83,7 +83,7 @@ class RestServer:
 
     The constructor raises OSError if it cannot listen. `names` lists the host names to accept besides IP addresses and
     this machine's name. "*" accepts all, and is meant for routes that require credentials. `tls` is called for each new
-    connection, so that it can return a renewed certificate.
+    connection, so that it can return a renewed certificate. `requests_max` limits the concurrent requests.
     """
 
     def __init__(
@@ -96,6 +96,7 @@ class RestServer:
         names: Collection[str] = (),
         tls: Callable[[], ssl.SSLContext] | None = None,
         json_depth_max: int = JSON_DEPTH_MAX,
+        requests_max: int = REQUESTS_MAX,
     ) -> None:
         self._socket = listen(host, port)
         bound, port = self._socket.getsockname()[:2]
@@ -103,10 +104,10 @@ class RestServer:
         self.url = f"{'https' if tls else 'http'}://{self.address}"
         self._tls = tls
         self._keep_alive = keep_alive
-        self._connections_max = CONNECTIONS_MAX if keep_alive else REQUESTS_MAX
+        self._connections_max = CONNECTIONS_MAX if keep_alive else requests_max
         self._connections: set[asyncio.Task[None]] = set()  # including those in the TLS handshake
         names = {"", "localhost", host, socket.gethostname().lower(), *map(str.lower, names)}
-        self._app = _RestApplication(tuple(routes), names, json_depth_max, self._may_keep_alive)
+        self._app = _RestApplication(tuple(routes), names, json_depth_max, requests_max, self._may_keep_alive)
         self._config = uvicorn.Config(
             self._app,
             ws="none",
@@ -278,15 +279,16 @@ class _HttpConnection(H11Protocol):
 
 @dataclass(eq=False, repr=False)
 class _RestApplication:
-    """The ASGI application. A request holds one of REQUESTS_MAX slots from reading its body to writing its response."""
+    """The ASGI application. A request holds one of the slots from reading its body to writing its response."""
 
     _routes: Sequence[RestRoute]
     _names: Collection[str]
     _json_depth_max: int
+    _requests_max: int
     _may_keep_alive: Callable[[], bool]
 
     def __post_init__(self) -> None:
-        self._slots = asyncio.Semaphore(REQUESTS_MAX)
+        self._slots = asyncio.Semaphore(self._requests_max)
         self.threads = _HandlerThreads()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:

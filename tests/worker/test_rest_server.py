@@ -144,9 +144,8 @@ def test_web_pages_of_others_are_refused(listener: RestServer) -> None:
     assert ask(listener, "GET", "/text", None, Host="localhost:1")[0] == 200
 
 
-def test_requests_beyond_the_limit_wait_for_a_slot(listener: RestServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(rest_server, "REQUESTS_MAX", 2)
-    small = RestServer("127.0.0.1", 0, [route("GET", "/", lambda request: None)])
+def test_requests_beyond_the_limit_wait_for_a_slot(listener: RestServer) -> None:
+    small = RestServer("127.0.0.1", 0, [route("GET", "/", lambda request: None)], requests_max=2)
     small.start()
     waiting = [http.client.HTTPConnection(small.address, timeout=30) for _ in range(2)]
     for connection in waiting:
@@ -319,10 +318,9 @@ def test_a_slow_handler_is_not_a_timeout(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_a_client_that_does_not_read_loses_its_slot(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(rest_server, "REQUESTS_MAX", 1)
     large = bytes(range(256)) * 100_000
     routes = [route("GET", "/", lambda request: RestResponse(large, content_type="a/b"))]
-    with closing(RestServer("127.0.0.1", 0, routes, keep_alive=True)) as listener:
+    with closing(RestServer("127.0.0.1", 0, routes, keep_alive=True, requests_max=1)) as listener:
         stalled = connect(listener, GET)
         with monkeypatch.context() as patch:  # the short limit must not apply to the client that reads
             patch.setattr(rest_server, "INACTIVITY_S", 0.05)
