@@ -61,6 +61,12 @@ class StreamsConfig(TimeRules):
         "",
         doc="HOST:PORT at which the program's other processes can query this one. Default: the HTTP listener.",
     )
+    query_wait_ms: int = option(
+        "moldau.query.wait.ms",
+        5_000,
+        at_least=0,
+        doc="How long a query of a table waits for partitions that are moving between processes, before it fails.",
+    )
     certificate: str = option(
         "moldau.rest.certificate",
         "",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import logging
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from moldau.client.config import Connection, split_address
 from moldau.client.groups.group_admin import CLASSIC, describe_group
+from moldau.client.model import MemberDescription
 from moldau.client.net.http_client import cluster_cas
 from moldau.client.net.tls_files import inline_pem_files
 from moldau.client.pipeline.reports import ProgramReport
@@ -27,8 +28,9 @@ from moldau.streams.runtime.edits.edit_guard import EditPolicy
 from moldau.streams.runtime.edits.stored_joins import with_stored_joins
 from moldau.streams.runtime.process_pool import ChildReport, ChildSpec, ParentLink, ProcessPool
 from moldau.streams.runtime.queries.interactive_queries import http_routes, stream_metrics
-from moldau.streams.runtime.queries.peers import QueryPeers, advertised_address, with_https
+from moldau.streams.runtime.queries.peers import LISTENER_REQUESTS_MAX, QueryPeers, advertised_address, with_https
 from moldau.streams.runtime.queries.query_key import QueryKey
+from moldau.streams.runtime.readiness import progress_of, why_not_ready
 from moldau.streams.runtime.repartition_purger import RepartitionPurger
 from moldau.streams.runtime.run_summary import run_summary
 from moldau.streams.runtime.session import WorkerActivity
@@ -39,6 +41,7 @@ from moldau.worker.command_messages import formatted
 from moldau.worker.failures import LastFailure
 from moldau.worker.listener import ListenerSecurity, open_listener
 from moldau.worker.log_setup import set_up_logging
+from moldau.worker.readiness import readiness_route
 from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals
 
 if TYPE_CHECKING:
@@ -90,7 +93,7 @@ def run(
     attach(lambda: worker.engine, peers)
     status = ProgramStatus(worker, pool)
     observe(status.report)
-    listener = None if http == "" else _listener(worker, http, security, status, peers)
+    listener = None if http == "" else _listener(worker, http, security, status, peers, pool)
     if listener is not None:
         port = split_address(listener.address)[1]
         address = worker.options.application_server or advertised_address(listener.address)
@@ -109,7 +112,7 @@ def run(
     try:
         with shutdown_on_signals(stopping), status.last_failure.recording(status.report):
             if parent is not None:
-                parent.start(lambda: ChildReport(status.report(), _activity(worker)), stopping)
+                parent.start(partial(_child_report, worker, status), stopping)
             if pool is None:
                 worker.run()
             else:
@@ -145,6 +148,12 @@ def _activity(worker: StreamWorker) -> WorkerActivity | None:
     return None if worker.session is None or worker.engine is None else worker.session.activity
 
 
+def _child_report(worker: StreamWorker, status: ProgramStatus) -> ChildReport:
+    # Read the progress first, so that the status of a ready instance does not say that it is still starting.
+    progress = progress_of(worker)
+    return ChildReport(status.report(), _activity(worker), progress=progress)
+
+
 def _has_finished(worker: StreamWorker, pool: ProcessPool) -> bool:
     """Return whether this process and all its children have run out of work."""
     engine = worker.engine
@@ -154,25 +163,49 @@ def _has_finished(worker: StreamWorker, pool: ProcessPool) -> bool:
     return pool.has_finished(own, sum(engine.partitions[topic] for topic in worker.plan.inputs))
 
 
+def _members(worker: StreamWorker) -> Sequence[MemberDescription]:
+    return describe_group(worker.connection, worker.plan.app, CLASSIC).members
+
+
+def _why_not_ready(worker: StreamWorker, pool: ProcessPool | None) -> str:
+    """Return why this process or one of its children has not joined and restored its state, or "" if all have."""
+    processes = [progress_of(worker), *([] if pool is None else pool.progress())]
+    engine = worker.engine
+    inputs = {} if engine is None else {topic: engine.partitions[topic] for topic in worker.plan.inputs}
+    return why_not_ready(processes, inputs, partial(_members, worker))
+
+
 def _peers(worker: StreamWorker, security: ListenerSecurity) -> QueryPeers:
     return QueryPeers(
-        lambda: describe_group(worker.connection, worker.plan.app, CLASSIC).members,
+        partial(_members, worker),
         lambda: worker.member,
         QueryKey(worker.connection, worker.plan.app) if security.login else None,
         partial(peer_context, security.certificate, **cluster_cas(worker.connection.settings)),
+        wait_s=worker.options.query_wait_ms / 1000,
     )
 
 
 def _listener(
-    worker: StreamWorker, http: str | None, security: ListenerSecurity, status: ProgramStatus, peers: QueryPeers
+    worker: StreamWorker,
+    http: str | None,
+    security: ListenerSecurity,
+    status: ProgramStatus,
+    peers: QueryPeers,
+    pool: ProcessPool | None,
 ) -> RestServer:
-    """Open the HTTP listener for queries, status and metrics. Use a free port if the default one is taken."""
+    """Open the HTTP listener for queries, status, probes and metrics. Use a free port if the default one is taken."""
     metrics = stream_metrics(lambda: worker.engine, worker.plan.app, status.children, status.watermarks)
     routes = http_routes(lambda: worker.engine, metrics, peers)
     routes.append(status.route())
+    routes.append(readiness_route(partial(_why_not_ready, worker, pool), lambda: worker.stopping.is_requested))
     host, port = split_address(http or HTTP_ADDRESS)
     listen = partial(
-        open_listener, routes=routes, connection=worker.connection, security=security, exposure="read the tables"
+        open_listener,
+        routes=routes,
+        connection=worker.connection,
+        security=security,
+        exposure="read the tables",
+        requests_max=LISTENER_REQUESTS_MAX,
     )
     try:
         return listen(host, port)

@@ -19,7 +19,7 @@ import socket
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from multiprocessing.connection import Connection as Channel
 
@@ -28,6 +28,7 @@ from moldau.client.pipeline.model import NodeState, PipelineError
 from moldau.client.pipeline.reports import ProgramReport
 from moldau.core.base.supervision import ChildProcess, ProcessSupervisor, RestartBackoff
 from moldau.streams.errors import ProcessFailed
+from moldau.streams.runtime.readiness import ProcessProgress
 from moldau.streams.runtime.session import ONCE_IDLE_S, WorkerActivity
 from moldau.worker.failures import caused_by, reported_error
 from moldau.worker.listener import ListenerSecurity
@@ -66,6 +67,7 @@ class ChildReport:
     report: ProgramReport
     activity: WorkerActivity | None = None
     failure: PipelineError | None = None
+    progress: ProcessProgress = field(default_factory=ProcessProgress)
 
 
 class _WorkerProcess(ChildProcess):
@@ -169,6 +171,10 @@ class ProcessPool:
     @property
     def is_ready(self) -> bool:
         return sum(worker.latest.activity is not None for worker in self._workers) == self.processes - 1
+
+    def progress(self) -> list[ProcessProgress]:
+        """Return how far each child has come with its start, including children that have not been started yet."""
+        return [worker.latest.progress for worker in self._workers] or [ProcessProgress()] * (self.processes - 1)
 
     def reports(self) -> list[ProgramReport]:
         latest = [worker.latest.report for worker in self._workers] or [ProgramReport()] * (self.processes - 1)

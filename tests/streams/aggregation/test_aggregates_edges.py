@@ -118,7 +118,7 @@ def test_models_and_decimals_are_ranked_exploded_and_grouped_again():
         driver.send("in", Sale(shop="a", price=price, at=at, tags=[price]).model_dump_json().encode())
     assert app.view("days").rows() == [{"day": at.date(), "total": Decimal("2.7"), "end": at}]
     assert app.view("tags").rows() == [{"value": "0.2", "n": 1}]
-    assert TableQuery(driver._engine, "best", None).row("", "a")["top"][0]["price"] == "2.5"
+    assert TableQuery(lambda: driver._engine, "best", None).row("", "a")["top"][0]["price"] == "2.5"
 
 
 @pytest.mark.old_defaults
@@ -175,7 +175,7 @@ def test_stored_windows_are_revised_evicted_and_queried():
     driver.restart()
     driver.send("in", Row("a", n=2), at=5000)
     row = {"group": "a", "window_start": 5000, "window_end": 6000, "n": 2}
-    query = TableQuery(driver._engine, "t", None)
+    query = TableQuery(lambda: driver._engine, "t", None)
     assert query.rows({"window": "latest", "by": "n"}) == {"window_start": 5000, "windows": [5000], "rows": [row]}
     assert query.row("", "a") == row
     driver.advance(61 * SECOND)

@@ -80,7 +80,8 @@ def test_a_process_and_its_child_both_answer_for_all(tmp_path: Path, monkeypatch
             runs = [threads.submit(run, connection, ports[0], None)]
             wait_until(lambda: partitions_of(addresses[0]))
             runs.append(threads.submit(run, connection, ports[1], Mock()))
-            wait_until(lambda: sorted(map(partitions_of, addresses)) == [[0], [1]])
+            wait_until(lambda: ask(addresses[1], "readyz") == {"ready": True, "reasons": []})
+            assert sorted(map(partitions_of, addresses)) == [[0], [1]]
             producer = Producer({"bootstrap.servers": bootstrap, "partitioner": "murmur2_random"})
             for number, word in enumerate(WORDS):
                 for _ in range(number + 1):

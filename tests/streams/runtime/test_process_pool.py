@@ -84,13 +84,17 @@ def test_two_processes_share_the_work_one_status_and_one_exit(address: str, tmp_
     command = [sys.executable, "-m", "moldau", *arguments(address, http)]
     with subprocess.Popen(command, cwd=tmp_path, stderr=subprocess.PIPE, text=True) as process:
         try:
-            wait_until(lambda: is_shared() and counts() == [4] * 8)
+            wait_until(lambda: get("/readyz"))
+            assert is_shared(), "it is ready only when the child has restored its partitions too"
+            wait_until(lambda: counts() == [4] * 8)
             write_lines(address, WORDS)
             wait_until(lambda: get("/status")["records_in"].get("lines") == 80 and counts() == [8] * 8)
             assert get("/status")["steps"][0]["watermark"] > 0
             os.kill(killed := last_child(tmp_path), signal.SIGKILL)
+            wait_until(lambda: last_child(tmp_path) != killed)
+            assert get("/readyz") == {"ready": True, "reasons": []}
             write_lines(address, WORDS)
-            wait_until(lambda: last_child(tmp_path) != killed and is_shared() and counts() == [12] * 8)
+            wait_until(lambda: is_shared() and counts() == [12] * 8)
             write_lines(address, ["bad"] * 4)
             assert "a bad word" in process.communicate(timeout=60)[1]
             assert process.returncode == 1

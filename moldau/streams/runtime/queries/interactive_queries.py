@@ -1,8 +1,8 @@
 """Serves a running program's tables and metrics over HTTP, as of the last commit.
 
 Each process holds some partitions of a table, called its *share*. Any process can serve the whole table, by asking the
-other processes for their shares. During a rebalance, or if a process is unreachable, the response is 503. If logins are
-required, querying a table needs the right `read` on its changelog topic.
+other processes for their shares. A query waits briefly for a partition whose owner is changing or unreachable, and then
+fails with 503. If logins are required, querying a table needs the right `read` on its changelog topic.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def http_routes(
             )
             readable = [known for known in tables if tables[known].changelog in changelogs]
             raise RestError(404, f"unknown table {name}; tables: {', '.join(readable) or 'none'}")
-        return TableQuery(running(), name, peers)
+        return TableQuery(running, name, peers)
 
     def asked(request: RestRequest) -> TableQuery:
         table_query = query(request)
@@ -95,11 +95,14 @@ def http_routes(
 
 
 class TableQuery:
-    """Builds the HTTP responses to the queries of one table. Its methods raise RestError."""
+    """Builds the HTTP responses to the queries of one table. Its methods raise RestError.
 
-    def __init__(self, engine: StreamEngine, name: str, peers: QueryPeers | None) -> None:
-        self._view = WholeTableView(lambda: engine, name, lambda: peers)
-        self._table = queried_tables(engine.plan)[name]
+    `engine` returns the current engine, which a new session may replace while a query waits.
+    """
+
+    def __init__(self, engine: Callable[[], StreamEngine], name: str, peers: QueryPeers | None) -> None:
+        self._view = WholeTableView(engine, name, lambda: peers)
+        self._table = queried_tables(engine().plan)[name]
         self.changelog = self._table.changelog
 
     def rows(self, given: Mapping[str, str]) -> Any:

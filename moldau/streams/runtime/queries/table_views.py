@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import date, datetime
 from decimal import Decimal
 from functools import partial
+from threading import BoundedSemaphore
 from typing import Any
 
 import msgspec
@@ -29,9 +31,11 @@ from moldau.streams.runtime.queries.queried_tables import (
     typed,
 )
 from moldau.streams.runtime.queries.query_parameters import MAX_ROWS, parameters_of
-from moldau.worker.rest import RestError
+from moldau.worker.rest import REQUESTS_MAX, RestError
 
 _NEVER = 1 << 62  # a time later than every window
+# Limits the queries that read rows at the same time, and so their memory. The listener admits more, which may wait.
+_READING = BoundedSemaphore(REQUESTS_MAX)
 
 
 class TableView:
@@ -39,7 +43,8 @@ class TableView:
 
     Do not create it directly: use `App.view`. A row is a dict of the table's columns, and times are epoch milliseconds.
     A view of this process's partitions is empty while the program is not running. A view of the whole table raises
-    `TableUnavailable` if the program is not running, is rebalancing, or has a process that does not respond.
+    `TableUnavailable` if the program is not running, or if a partition has no owner that responds within
+    `moldau.query.wait.ms`.
     """
 
     def __init__(self, engine: Callable[[], StreamEngine | None], name: str) -> None:
@@ -233,7 +238,8 @@ class TableView:
 class WholeTableView(TableView):
     """Queries all partitions of a table, in whichever processes they are.
 
-    Its methods raise TableUnavailable if a partition does not have exactly one owner that responds.
+    Its methods raise TableUnavailable if a partition does not have exactly one owner that responds. They first wait
+    briefly, because a rebalance may give the partition a new owner.
     """
 
     def __init__(
@@ -265,7 +271,10 @@ class WholeTableView(TableView):
         view = self._local
         peers = self._peers()
         before = view.partitions()
-        rows = [_plain(row) for row in view.select(query)] if query.first else []
+        rows = list[Row]()
+        if query.first:
+            with _READING:
+                rows = [_plain(row) for row in view.select(query)]
         # Skip the list of windows for a lookup by key, which does not need it.
         windows, closed_before = ([], 0) if query.key else (view.windows(), view.closed_before())
         if view.partitions() != before:
@@ -276,9 +285,32 @@ class WholeTableView(TableView):
         """Run a query in each process that owns a relevant partition, and return their responses."""
         if not 0 <= query.first <= MAX_ROWS:
             raise ValueError(f"first must be a number up to {MAX_ROWS}, not {query.first}")
+        peers = self._peers()
+        deadline_s = time.monotonic() + (0 if peers is None else peers.wait_s)
+        query = self.resolved(self._running()[1], query)
+        while True:
+            try:
+                return self._current_shares(query)
+            except TableUnavailable:
+                if peers is None or not peers.await_rebalance(partial(self._has_owners, query), deadline_s):
+                    raise
+
+    def _has_owners(self, query: RowQuery) -> bool:
+        """Return whether each partition of a query has an owner that responds.
+
+        The check reads no rows, because repeated scans would slow down the restore that the query waits for.
+        """
+        try:
+            self._current_shares(replace(query, first=0))
+        except TableUnavailable:
+            return False
+        return True
+
+    def _current_shares(self, query: RowQuery) -> list[QueryResponse]:
+        """Run a resolved query once, in the processes that own its partitions now."""
         engine, table = self._running()
         peers = self._peers()
-        query, count = self.resolved(table, query), engine.partitions[table.topic]
+        count = engine.partitions[table.topic]
         # Compute the key's partition only if the key consists of strings and integers. Other types have several
         # encodings, which may hash to different partitions.
         is_exact = table.is_by_key and query.key and all(isinstance(part, str | int) for part in query.key)

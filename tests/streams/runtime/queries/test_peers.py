@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from moldau.client.errors import Unreachable
 from moldau.client.model import MemberDescription
+from moldau.core.net.http_client import HttpClient, HttpFailure
 from moldau.streams.runtime.queries.peers import (
     QueryPeers,
     QueryResponse,
@@ -100,3 +103,28 @@ def test_an_unreachable_cluster_fails_peer_discovery() -> None:
 def test_a_listener_on_all_interfaces_is_reached_by_name() -> None:
     assert advertised_address("0.0.0.0:8084") == advertised_address("[::]:8084") == f"{socket.gethostname()}:8084"
     assert advertised_address("127.0.0.1:8084") == "127.0.0.1:8084"
+
+
+def test_a_stopping_peer_is_reported_as_a_rebalance(process: Process) -> None:
+    def moving(_: RestRequest) -> Any:
+        raise RestError(503, "partitions of t are being rebalanced")
+
+    for process.answer in (moving, lambda _: QueryResponse("", [1], [0], 0, [])):
+        with pytest.raises(RestError, match=r"but is in a rebalance; retry in a moment$"):
+            QueryPeers(process.members, lambda: "a").shares(TOPIC, [1], "/shares/t")
+
+
+def test_a_silent_peer_is_not_blamed_on_its_address(process: Process, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(HttpClient, "request", Mock(side_effect=HttpFailure("timed out")))
+    with pytest.raises(RestError, match=r"timed out\. It may be stopping, frozen or overloaded: retry in a moment$"):
+        QueryPeers(process.members, lambda: "a").shares(TOPIC, [1], "/shares/t")
+
+
+def test_owners_are_remembered_while_a_broker_omits_the_assignments(
+    process: Process, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("moldau.streams.runtime.queries.peers._KNOWN_S", -1.0)
+    stable = process.members()
+    descriptions = [stable, [replace(member, assignment=()) for member in stable], stable[:1]]
+    peers = QueryPeers(lambda: descriptions.pop(0), lambda: "a")
+    assert [len(peers.shares(TOPIC, [1], "/shares/t")) for _ in range(3)] == [1, 1, 0]

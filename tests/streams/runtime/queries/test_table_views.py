@@ -84,7 +84,7 @@ def test_windows_are_selected_by_a_time_range(program: tuple[App, TestDriver], n
     assert [row["window_start"] for row in view.history("a", since=1000)] == [5000]
     assert [row["window_start"] for row in view.rows(until=5000)] == [0] * 4
     assert (view.get("a")["window_start"], view.get("a", window=0)["window_start"]) == (5000, 0)
-    rows = TableQuery(program[1]._engine, name, None).rows({"since": "0", "start": "d"})["rows"]
+    rows = TableQuery(lambda: program[1]._engine, name, None).rows({"since": "0", "start": "d"})["rows"]
     assert [(row["name"], row["window_start"]) for row in rows] == [("d", 0), ("d", 5000)]
 
 
@@ -114,7 +114,7 @@ def test_a_query_that_does_not_fit_its_table_is_rejected(
     program: tuple[App, TestDriver], name: str, given: dict[str, str], said: str
 ) -> None:
     with pytest.raises(RestError, match=said):
-        TableQuery(program[1]._engine, name, None).rows(given)
+        TableQuery(lambda: program[1]._engine, name, None).rows(given)
 
 
 def test_uncommitted_state_is_not_shown() -> None:
@@ -142,7 +142,7 @@ def table_with(record_keys: list[Any], **options: Any) -> tuple[App, TestDriver]
 def test_bounds_that_are_numbers_compare_record_keys_as_numbers() -> None:
     app, driver = table_with([f'{{"id":{number}}}' for number in (10, -3, 2, 100, 9, 9.5)], changes="debezium")
     view = app.view("rows", whole=True)
-    query = TableQuery(driver._engine, "rows", None)
+    query = TableQuery(lambda: driver._engine, "rows", None)
     assert keys(view.rows(start=9, stop=100)) == ["9", "9.5", "10"]
     assert keys(view.rows(start=-5, first=3)) == ["-3", "2", "9"]
     assert keys(view.rows(start="1", stop="2")) == ["10", "100"]
@@ -164,4 +164,7 @@ def test_a_record_key_with_several_parts_is_compared_part_by_part() -> None:
 def test_keys_that_are_declared_as_numbers_are_in_their_order(options: dict[str, Any], encode: Any) -> None:
     app, driver = table_with(list(map(encode, (10, 2, 100, 9))), **options)
     assert keys(app.view("rows").rows()) == ["2", "9", "10", "100"]
-    assert keys(TableQuery(driver._engine, "rows", None).rows({"start": "9", "stop": "100"})["rows"]) == ["9", "10"]
+    assert keys(TableQuery(lambda: driver._engine, "rows", None).rows({"start": "9", "stop": "100"})["rows"]) == [
+        "9",
+        "10",
+    ]

@@ -73,8 +73,8 @@ def test_queries_show_only_the_columns_of_an_updating_view():
     driver = TestDriver(app, partitions=2, now_ms=NOW)
     send(driver, ("a", 0), ("a", 1), (None, 2))
     assert app.view("v").get(None) == {"the key": None, "count_star()": 1}
-    assert TableQuery(app._engine(), "v", None).row("", "a") == {"the key": "a", "count_star()": 2}
-    assert TableQuery(app._engine(), "hidden", None).rows({"by": "n"})["rows"] == [{"n": 2}, {"n": 1}]
+    assert TableQuery(app._engine, "v", None).row("", "a") == {"the key": "a", "count_star()": 2}
+    assert TableQuery(app._engine, "hidden", None).rows({"by": "n"})["rows"] == [{"n": 2}, {"n": 1}]
     assert app.view("hidden").rows(start="a") == [{"_key": "a", "n": 2}]
 
 
