@@ -14,8 +14,9 @@ import pytest
 import yaml
 
 from tests.support.deploy import programs
-from tests.support.deploy.chart_values import CONNECTOR, SECURE, VALUES
+from tests.support.deploy.chart_values import CONNECTOR, PAGES, PROGRAM, SECURE, VALUES
 from tests.support.deploy.deploy_files import DEPLOY
+from tests.support.deploy.kubelet import expand_variables
 from tests.support.deploy.kubernetes import CHART, NAME, NAMESPACE, RELEASE, ControlPlane, Object
 
 pytestmark = pytest.mark.external
@@ -123,6 +124,11 @@ def test_the_server_rejects_an_unknown_field(api: ControlPlane) -> None:
         ({"external": {"enabled": True, "host": "kafka.example.org"}}, "must have {id}"),
         ({"external": {"enabled": True, "type": "NodePort"}}, "must be 30000 or more"),
         ({"console": {"enabled": True, "ingress": {"host": "a.example.org"}}}, "console.ingress needs sasl.enabled"),
+        ({"programs": {"pages": {"image": "pages"}}}, "missing property 'app'"),
+        ({"programs": {"pages": PROGRAM}, "sasl": SECURE["sasl"]}, "needs loginSecretName"),
+        ({"programs": {"pages": {**PROGRAM, "args": ["--rebuild"]}}}, "a rebuild needs replicas=1"),
+        ({"programs": {"pages": {**PROGRAM, "settings": {"state.dir": "/tmp"}}}}, "the chart sets it"),
+        ({"programs": {"p" * 40: PROGRAM}}, "more than the 52 characters"),
         # What other charts call it.
         ({"replicaCount": 5}, "'replicaCount' not allowed"),
         ({"storage": {"class": "fast"}}, "'class' not allowed"),
@@ -199,7 +205,7 @@ def test_alerts_and_dashboards_are_those_of_the_folder() -> None:
 
 
 def test_no_process_has_more_rights_than_it_needs() -> None:
-    for manifest in manifests("everything") + manifests("logs and workers"):
+    for manifest in manifests("everything") + manifests("logs and workers") + manifests("programs"):
         if manifest["kind"] in ("StatefulSet", "Deployment", "DaemonSet"):
             pod = manifest["spec"]["template"]["spec"]
             assert not pod["automountServiceAccountToken"]
@@ -226,7 +232,9 @@ def test_the_log_collector_runs_on_every_machine_and_only_reads_it() -> None:
 
 def test_workers_form_a_cluster_only_on_demand() -> None:
     for name, replicas in (("everything", 1), ("logs and workers", 2)):
-        assert only(name, "Deployment", "-connect")["spec"]["replicas"] == replicas
+        workers = only(name, "Deployment", "-connect")["spec"]
+        assert workers["replicas"] == replicas
+        assert workers["template"]["spec"]["containers"][0]["readinessProbe"]["httpGet"]["path"] == "/readyz"
         settings = only(name, "ConfigMap", "-connect")["data"]["worker.properties"]
         assert ("config.storage.topic" in settings) == (replicas > 1)
 
@@ -241,6 +249,63 @@ def test_a_change_of_the_connectors_restarts_their_worker() -> None:
         return dict(worker["spec"]["template"])
 
     assert pod(CONNECTOR) == pod(CONNECTOR) != pod(CONNECTOR.replace("/etc/hosts", "/etc/group"))
+
+
+def program_arguments(name: str) -> list[str]:
+    """Return the arguments that a program's container passes to `moldau`, after Kubernetes and the shell."""
+    (container,) = only("programs", "StatefulSet", f"-program-{name}")["spec"]["template"]["spec"]["containers"]
+    environment = {"POD_IP": "10.0.0.5", "POD_NAME": "pod-0", "HOME": "/root"}
+    line = expand_variables(container["args"][0], environment).splitlines()[-1]
+    command = ["sh", "-euc", line.replace("exec moldau", "printf '%s\\n'")]
+    return subprocess.check_output(command, env=environment, text=True, timeout=30).splitlines()
+
+
+def test_a_program_gets_its_settings_and_an_address_that_its_other_pods_reach() -> None:
+    pages = set(program_arguments("pages"))
+    assert pages >= {"pages:app", "moldau.standby=true", "application.server=10.0.0.5:8084", "--login"}
+    shop = set(program_arguments("shop"))
+    assert shop >= {
+        "moldau.standby=false",
+        "moldau.state.memory.bytes=4294967296",
+        "client.id=it's $(HOME)",
+        f"application.server=pod-0.{NAME}-programs.{NAMESPACE}.svc:8084",
+        "--certificate=/etc/moldau/https",
+        "--processes=2",
+    }
+    assert "moldau.standby=true" not in shop
+
+
+@pytest.mark.parametrize(("name", "scheme", "size"), [("pages", "HTTP", "10Gi"), ("shop", "HTTPS", "50Gi")])
+def test_a_program_has_probes_and_a_volume_and_no_secret_of_the_nodes(name: str, scheme: str, size: str) -> None:
+    workload = only("programs", "StatefulSet", f"-program-{name}")["spec"]
+    pod = workload["template"]
+    (container,) = pod["spec"]["containers"]
+    probes = [container[f"{kind}Probe"]["httpGet"] for kind in ("startup", "liveness", "readiness")]
+    assert [probe["path"] for probe in probes] == ["/health", "/health", "/readyz"]
+    assert {probe["scheme"] for probe in probes} == {scheme}
+    (claim,) = workload["volumeClaimTemplates"]
+    assert claim["spec"]["resources"]["requests"]["storage"] == size
+    (mount,) = [mount for mount in container["volumeMounts"] if mount["name"] == claim["metadata"]["name"]]
+    assert f"state.dir={mount['mountPath']}" in program_arguments(name)
+    assert "ADMIN_PASSWORD" not in json.dumps(pod)
+    (nodes_secret,) = [volume["secret"] for volume in pod["spec"]["volumes"] if volume["name"] == "tls"]
+    assert [item["key"] for item in nodes_secret["items"]] == ["ca.crt"]
+    selecting = [
+        manifest["metadata"]["name"]
+        for manifest in manifests("programs")
+        if manifest["kind"] == "Service" and manifest["spec"]["selector"].items() <= pod["metadata"]["labels"].items()
+    ]
+    assert sorted(selecting) == [f"{NAME}-program-{name}", workload["serviceName"]]
+
+
+def test_a_change_of_a_programs_files_restarts_its_pods() -> None:
+    def pod(code: str) -> Object:
+        values = {"programs": {"pages": {**PROGRAM, "files": {"pages.py": code}}}}
+        text = helm("template", RELEASE, "--show-only=templates/programs.yaml", values=values).stdout
+        (workload,) = [manifest for manifest in yaml.safe_load_all(text) if manifest["kind"] == "StatefulSet"]
+        return dict(workload["spec"]["template"])
+
+    assert pod(PAGES) == pod(PAGES) != pod(PAGES.replace("views=", "n="))
 
 
 def test_an_ingress_speaks_to_the_registry_as_it_serves() -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.deploy.chart_values import CONNECTOR, OUTSIDE, VALUES
+from tests.support.deploy.chart_values import CONNECTOR, OUTSIDE, PAGES, PROGRAM, VALUES
 from tests.support.deploy.containers import Container, Network
 from tests.support.deploy.image import Image
 from tests.support.deploy.kubelet import MACHINES, Kubelet
@@ -135,6 +135,45 @@ def test_scaling_down_drains_nodes_and_scaling_up_adds_them_again(api: ControlPl
     kubelet.run_until(lambda: len(kubelet.exit_codes[NODES[1]]) == 2)
     assert kubelet.exit_codes == {NODES[1]: [0, 0]}
     assert len(broker_hosts(node)) == 1
+
+
+def test_a_program_is_updated_pod_by_pod_and_rebuilt_in_one_pod(api: ControlPlane, kubelet: Kubelet) -> None:
+    pods = [f"{NAME}-program-pages-{number}" for number in range(2)]
+    row = f"http://{NAME}-program-pages:8084/tables/per-page/docs"
+
+    def deploy(*options: str, **program: object) -> None:
+        values = {
+            **VALUES["one node"],
+            "storage": {"format": "always"},
+            "programs": {"pages": {**PROGRAM, **program}},
+        }
+        kubelet.exit_codes.clear()
+        kubelet.helm("upgrade", "--install", *api.chart_arguments(values), *options)
+
+    deploy()
+    kubelet.run_until(lambda: NODES[0] in kubelet.containers)
+    node = kubelet.containers[NODES[0]]
+    kubelet.run_until(lambda: node.call("moldau", "topic", "create", "views", "--partitions=4").returncode == 0)
+    node.output("moldau", "produce", "views", text='{"page": "docs"}\n' * 2)
+    deploy("--wait")
+    wait_for_page(node, row, '"views":2')
+
+    deploy("--wait", settings={"commit.interval.ms": 200})
+    assert list(kubelet.exit_codes.items()) == [(name, [0]) for name in reversed(pods)]
+    for name in pods:
+        assert '"views":2' in node.get(f"http://{kubelet.containers[name].address}:8084/tables/per-page/docs")
+
+    # An edit that needs a rebuild stops the update at its first pod, and the other pod keeps serving.
+    edited = {"pages.py": PAGES.replace("views=count()", "visits=count(), views=count()")}
+    deploy(files=edited)
+    kubelet.run_until(lambda: any(kubelet.exit_codes[pods[1]]))
+    assert pods[0] not in kubelet.exit_codes
+    assert '"views":2' in node.get(row)
+    deploy("--wait", files=edited, replicas=1, args=["--rebuild"])
+    wait_for_page(node, row, '"visits":2')
+    deploy("--wait", files=edited)
+    assert '"visits":2' in node.get(f"http://{kubelet.containers[pods[1]].address}:8084/tables/per-page/docs")
+    uninstall(kubelet)
 
 
 def test_collectors_send_all_logs_but_their_own_and_workers_share_connectors(

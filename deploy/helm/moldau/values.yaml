@@ -156,6 +156,30 @@ connect:
   extraVolumes: []
   extraVolumeMounts: []
   resources: {}
+# Stream programs. Each is a StatefulSet with a volume for its state, and the Service NAME-program-KEY on port 8084.
+# Only `app` is required. An upgrade replaces one pod at a time, and waits until it has restored its state.
+programs: {}
+#  pages:
+#    app: pages:app            # as `moldau streams run` takes it: MODULE:APP, or a SQL file
+#    image: registry.example.org/pages:1.4   # Moldau's image with your code; by default the chart's image
+#    files: {}                 # or the code itself, by file name. A change restarts the pods.
+#    replicas: 2
+#    # Further flags, such as --processes=4. --rebuild needs `replicas: 1`, because it waits for the old pods to stop.
+#    args: []
+#    # The chart sets state.dir and application.server. With moldau.standby, each pod stores the whole state.
+#    settings: {moldau.standby: true}
+#    # Kubernetes rejects later changes of the size and class: edit the volume claims instead.
+#    storage: {size: 10Gi, storageClassName: ""}
+#    # With `sasl`: a secret with the keys username and password, of a user made with `moldau user create`. Callers of
+#    # the program's HTTP routes then log in too.
+#    loginSecretName: ""
+#    # For https: a secret with tls.key, tls.crt and ca.crt. The certificate needs the names
+#    # NAME-program-KEY.NAMESPACE and *.NAME-programs.NAMESPACE.svc.
+#    certificateSecretName: ""
+#    secretName: ""            # its keys are variables of the process
+#    extraVolumes: []
+#    extraVolumeMounts: []
+#    resources: {}
 # A DaemonSet that sends the logs of all containers to a topic.
 logs:
   enabled: false

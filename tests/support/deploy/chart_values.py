@@ -8,6 +8,12 @@ from typing import Any
 from tests.support.deploy.kubelet import EXTERNAL_NAME
 
 CONNECTOR = json.dumps({"name": "lines", "connector.class": "FileStreamSource", "file": "/etc/hosts", "topic": "lines"})
+PAGES = """from moldau.streams import App, count
+
+app = App("pages")
+app.stream("views").group_by("page").aggregate("per-page", views=count())
+"""
+PROGRAM: dict[str, Any] = {"app": "pages:app", "files": {"pages.py": PAGES}}
 OUTSIDE = "node-{id}.example.org"
 SECURE: dict[str, Any] = {
     "tls": {"enabled": True, "secretName": "certificate"},
@@ -32,6 +38,27 @@ VALUES: dict[str, dict[str, Any]] = {
         "sasl": SECURE["sasl"],
         "connect": {"enabled": True, "cluster": True, "replicas": 2},
         "logs": {"enabled": True, "loginSecretName": "collector", "config": {"parser": "auto", "batch.size": 1000000}},
+    },
+    "programs": {
+        **SECURE_NODES,
+        "metrics": {"podMonitor": True},
+        "programs": {
+            "pages": {**PROGRAM, "loginSecretName": "pages"},
+            "shop": {
+                "app": "shop.sql",
+                "image": "registry.example.org/shop:2",
+                "replicas": 3,
+                "args": ["--processes=2"],
+                "settings": {
+                    "moldau.standby": False,
+                    "moldau.state.memory.bytes": 1 << 32,
+                    "client.id": "it's $(HOME)",
+                },
+                "storage": {"size": "50Gi", "storageClassName": "fast"},
+                "loginSecretName": "shop",
+                "certificateSecretName": "shop-https",
+            },
+        },
     },
     "logs with metadata": {"logs": {"enabled": True, "metadata": {"enabled": True, "annotations": ["team/*"]}}},
     "logs of Docker": {"logs": {"enabled": True, "runAsRoot": True, "extraHostPaths": ["/var/lib/docker/containers"]}},

@@ -135,8 +135,9 @@ class Kubelet:
         def passes(probe: Object) -> bool:
             if "tcpSocket" in probe:
                 return self._machine.accepts(container.address, ports[probe["tcpSocket"]["port"]])
-            url = f"http://{container.address}:{ports[probe['httpGet']['port']]}{probe['httpGet']['path']}"
-            return self._machine.get(url).endswith("200")
+            request = probe["httpGet"]
+            url = f"{request['scheme'].lower()}://{container.address}:{ports[request['port']]}{request['path']}"
+            return self._machine.get(url, "--insecure").endswith("200")  # a kubelet verifies no certificate
 
         return all(passes(spec[kind]) for kind in ("startupProbe", "livenessProbe", "readinessProbe") if kind in spec)
 
@@ -187,7 +188,7 @@ class Kubelet:
             listed=False,
         )
         environment |= self._variables(pod, container.address)
-        command = [_expand(word, environment) for word in [*spec["command"], *spec["args"]]]
+        command = [expand_variables(word, environment) for word in [*spec["command"], *spec["args"]]]
         container.start(command)
         return _Pod(name, container, command)
 
@@ -207,7 +208,7 @@ class Kubelet:
                 case {"secretKeyRef": {"name": secret, "key": key}}:
                     value = self._secret(secret)[key].decode()
                 case _:
-                    value = _expand(variable["value"], variables)
+                    value = expand_variables(variable["value"], variables)
             variables[variable["name"]] = value
         return variables
 
@@ -234,7 +235,7 @@ class Kubelet:
         return folder
 
 
-def _expand(text: str, variables: Mapping[str, str]) -> str:
+def expand_variables(text: str, variables: Mapping[str, str]) -> str:
     """Replace `$(NAME)` and `$$` as Kubernetes does. An unknown name stays."""
     return re.sub(r"\$\$|\$\((\w+)\)", lambda match: variables.get(match[1], match[0]) if match[1] else "$", text)
 

@@ -150,20 +150,28 @@ securityContext:
 {{- /* The pod of one of Moldau's other processes. `open`: others reach it; `login`: it has a login of its own;
 `loginSecretName`: the secret with another login than the administrator's; `https`: it gets the key of the certificate;
 `everyMachine`: the scheduling values of a DaemonSet; `checksum`: of files whose change restarts it;
-`serviceAccount`: the account whose API token it gets. */}}
+`serviceAccount`: the account whose API token it gets; `readiness`: the path of its readiness route;
+`program`: the name of a stream program, which also has a `scheme`, and may have an `image` and a working `directory`. */}}
 {{- define "moldau.worker" -}}
 {{- $root := .root }}
 metadata:
   labels:
     {{- include "moldau.labels" $root | nindent 4 }}
     app.kubernetes.io/component: {{ .component }}
+    {{- with .program }}
+    moldau/program: {{ quote . }}
+    {{- end }}
   {{- with .checksum }}
   annotations:
     checksum/files: {{ . | quote }}
   {{- end }}
 spec:
+  {{- if .program }}
+  terminationGracePeriodSeconds: {{ $root.Values.terminationGracePeriodSeconds }}
+  {{- else }}
   # Its HTTP listener answers to the name of its service.
   hostname: {{ include "moldau.name" $root }}-{{ .component }}
+  {{- end }}
   enableServiceLinks: false
   automountServiceAccountToken: {{ not (empty .serviceAccount) }}
   {{- with .serviceAccount }}
@@ -185,7 +193,12 @@ spec:
   {{- end }}
   containers:
     - name: {{ .component }}
+      {{- if .image }}
+      image: {{ quote .image }}
+      imagePullPolicy: {{ $root.Values.image.pullPolicy }}
+      {{- else }}
       {{- include "moldau.image" $root | nindent 6 }}
+      {{- end }}
       command: [sh, -euc]
       args:
         - |
@@ -195,6 +208,9 @@ spec:
           {{- end }}
           {{- if and $root.Values.sasl.enabled .loginSecretName }}
           printf '%s\n' sasl.mechanism=SCRAM-SHA-512 "sasl.username=$LOGIN_USER" "sasl.password=$LOGIN_PASSWORD" >>/tmp/client.properties
+          {{- end }}
+          {{- with .directory }}
+          cd {{ . }}
           {{- end }}
           exec moldau {{ .command }}
       env:
@@ -218,7 +234,7 @@ spec:
         - name: LOGIN_PASSWORD
           valueFrom: {secretKeyRef: {name: {{ .loginSecretName }}, key: password}}
         {{- end }}
-        {{- if .https }}
+        {{- if or .https .program }}
         - name: POD_NAME
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
         {{- end }}
@@ -232,7 +248,32 @@ spec:
       {{- end }}
       ports:
         - {name: http, containerPort: {{ .port }}}
-      {{- if .open }}
+      {{- if .program }}
+      # /health fails during a rebuild, and while an input topic is missing. This probe allows a day for that.
+      startupProbe:
+        httpGet: {path: /health, port: http, scheme: {{ upper .scheme }}}
+        periodSeconds: 2
+        timeoutSeconds: 5
+        failureThreshold: 43200
+      # An update moves to the next pod once this pod has restored its partitions.
+      readinessProbe:
+        httpGet: {path: /readyz, port: http, scheme: {{ upper .scheme }}}
+        periodSeconds: 5
+        timeoutSeconds: 5
+      livenessProbe:
+        httpGet: {path: /health, port: http, scheme: {{ upper .scheme }}}
+        periodSeconds: 10
+        timeoutSeconds: 10
+        failureThreshold: 6
+      # Keep serving queries until the Service has stopped sending them here.
+      lifecycle:
+        preStop: {exec: {command: [sleep, "5"]}}
+      {{- else if .readiness }}
+      readinessProbe:
+        httpGet: {path: {{ .readiness }}, port: http}
+        periodSeconds: 5
+        timeoutSeconds: 5
+      {{- else if .open }}
       readinessProbe:
         tcpSocket: {port: http}
         periodSeconds: 5

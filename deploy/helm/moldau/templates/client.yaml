@@ -1,4 +1,4 @@
-{{- if or .Values.console.enabled .Values.registry.enabled .Values.connect.enabled (.Values.logs).enabled }}
+{{- if or .Values.console.enabled .Values.registry.enabled .Values.connect.enabled (.Values.logs).enabled .Values.programs }}
 # How the console, the registry and connectors reach the nodes; the console's users log in themselves.
 apiVersion: v1
 kind: ConfigMap

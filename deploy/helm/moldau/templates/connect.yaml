@@ -45,7 +45,7 @@ spec:
     matchLabels:
       {{- include "moldau.selector" . | nindent 6 }}
       app.kubernetes.io/component: connect
-  template: {{- include "moldau.worker" (dict "root" . "component" "connect" "command" "connect run /etc/moldau/files/*" "port" 8083 "open" true "login" true "resources" .Values.connect.resources "secretName" .Values.connect.secretName "files" $name "checksum" $checksum "extraVolumes" .Values.connect.extraVolumes "extraVolumeMounts" .Values.connect.extraVolumeMounts) | nindent 4 }}
+  template: {{- include "moldau.worker" (dict "root" . "component" "connect" "command" "connect run /etc/moldau/files/*" "port" 8083 "readiness" "/readyz" "login" true "resources" .Values.connect.resources "secretName" .Values.connect.secretName "files" $name "checksum" $checksum "extraVolumes" .Values.connect.extraVolumes "extraVolumeMounts" .Values.connect.extraVolumeMounts) | nindent 4 }}
 ---
 apiVersion: v1
 kind: Service
