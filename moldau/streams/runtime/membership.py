@@ -14,7 +14,8 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable, Collection, Iterable, Sequence
-from contextlib import closing, suppress
+from contextlib import closing
+from functools import partial
 from typing import Any, Protocol
 
 from confluent_kafka import OFFSET_INVALID, Consumer, TopicPartition
@@ -33,6 +34,7 @@ from moldau.streams.runtime.process_identity import ProcessIdentity
 from moldau.streams.runtime.queries.peers import client_id_with_address
 from moldau.streams.runtime.standbys import Standbys
 from moldau.streams.runtime.state_restorer import RestoreInterrupted, StateRestorer
+from moldau.streams.runtime.warm_start import WarmStart
 from moldau.streams.runtime.worker_context import WorkerContext
 from moldau.streams.state.changelog import Changelog
 
@@ -45,8 +47,6 @@ _HEARTBEAT_MS = 1000
 _STANDBY_HEARTBEAT_MS = 200
 # librdkafka joins at most once a second, and a partition moves only in the second of two rebalances.
 _REJOIN_S = 1.0
-_MEMBERS_CHECK_S = 1.0  # how often a process that catches up checks whether others still work
-_CONFLICT_CHECK_S = 0.2  # how often it checks whether the processes that it cannot join have stopped
 _RESTORE_SLICE_S = 0.3  # a restore pauses after this long, so that the open tasks can work for one commit interval
 # How long a new member without partitions waits for a second rebalance. In the first rebalance, the previous owners
 # only give up the partitions.
@@ -126,7 +126,6 @@ class GroupMembership:
         self._is_lost = False
         self._restorer: StateRestorer | None = None
         self._standbys: Standbys | None = None
-        self._members_due_s = 0.0
         self.open: set[Partition] = set()  # the partitions that have a task
         # True if this member is sure that it owns the partitions in `open`. It is false during a rebalance.
         self.owns_partitions = False
@@ -140,7 +139,8 @@ class GroupMembership:
     @property
     def restore_progress(self) -> RestoreProgress | None:
         restorer = self._restorer
-        return (self._standbys and self._standbys.progress) or (restorer and restorer.progress)
+        catching_up = None if self._standbys is None else self._standbys.progress
+        return catching_up or (None if restorer is None else restorer.progress)
 
     @property
     def member(self) -> str:
@@ -198,7 +198,8 @@ class GroupMembership:
         self.watch = PartitionWatch(self._worker.connection, engine.plan, engine.partitions)
         if self._worker.has_standbys:
             self._standbys = Standbys(self._worker, engine)
-            self._catch_up(self._standbys)
+            start = WarmStart(self._worker, self._identity, self._assignor, self._members)
+            start.run(self._standbys, report=partial(setattr, self, "problem"))
             if self._worker.stopping.is_requested:
                 return
         # Joining would take partitions from a process that works alone, and so make its views inconsistent. A killed
@@ -207,36 +208,6 @@ class GroupMembership:
             self._assignor.check(self._members())
         topics = self._assignor.subscription
         self._consumer.subscribe(topics, on_assign=self._assign, on_revoke=self._revoke, on_lost=self._lose)
-
-    def _catch_up(self, standbys: Standbys) -> None:
-        """Load all state while other processes do the work. Without them, waiting would only delay the results."""
-        with suppress(RestoreInterrupted):
-            self._poll_while_catching_up()
-            self._identity.remove_predecessor(self._worker.connection)  # lets the others take over its partitions
-            standbys.catch_up(self._poll_while_catching_up)
-            while (conflict := self._conflict()) and not self._worker.stopping.wait(_CONFLICT_CHECK_S):
-                if conflict != self.problem:
-                    logger.warning("%s", conflict)
-                self.problem = conflict
-                standbys.follow(())
-        self.problem = ""
-
-    def _conflict(self) -> str:
-        """Return why this process cannot share the tasks with the group's members, or an empty string."""
-        try:
-            self._assignor.check(self._members())
-        except KafkaError as error:
-            return str(error)
-        return ""
-
-    def _poll_while_catching_up(self) -> None:
-        """Raise RestoreInterrupted after a stop request, or if no other process is in the group."""
-        if self._worker.stopping.is_requested:
-            raise RestoreInterrupted
-        if time.monotonic() >= self._members_due_s:
-            self._members_due_s = time.monotonic() + _MEMBERS_CHECK_S
-            if all(member.id == self._identity.predecessor for member in self._members()):
-                raise RestoreInterrupted
 
     def follow_standbys(self) -> None:
         """Update the standbys, if there are any. Call this between transactions."""
@@ -487,8 +458,8 @@ class GroupMembership:
         try:
             self._engine.open(*place, times, logs)
         except BaseException:
-            for store in filter(None, (store for log in logs.values() for store in (log.standby, log.held))):
-                store.close()
+            for log in logs.values():
+                log.close()
             raise
 
     def _poll_while_restoring(self) -> None:

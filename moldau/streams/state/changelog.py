@@ -47,6 +47,12 @@ class Changelog(NamedTuple):
     standby: Replica | None = None  # It has all records before `end` already, and the task takes it over.
     held: KeyedStore | None = None  # the standby's held rows, if it has any
 
+    def close(self) -> None:
+        """Close the standby's stores, if a task has failed to start on them."""
+        for store in self.standby, self.held:
+            if store is not None:
+                store.close()
+
     def read_into(self, replica: Replica, *, with_times: bool = False) -> None:
         """Load the snapshot and the records into a replica. After any error, the replica is closed."""
         try:

@@ -182,9 +182,11 @@ def test_a_standby_of_a_recreated_changelog_is_not_used(connection, caplog):
 
 def test_a_standby_that_has_missed_deleted_records_is_not_used(connection, caplog):
     with closing(Follower(connection)) as follower:
-        Admin(Connection.build(connection.bootstrap, "")).alter_topic(LOG[0], {"cleanup.policy": "delete"}, [])
+        Admin(plain := Connection.build(connection.bootstrap, "")).alter_topic(
+            LOG[0], {"cleanup.policy": "delete"}, [], validate_only=False
+        )
         follower.run()
-        delete_records(connection, {LOG: -1})
+        delete_records(plain, {LOG: -1})
         assert follower.take_over() is None
     assert "its changelog has no offset" in caplog.text
 
