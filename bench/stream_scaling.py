@@ -46,6 +46,8 @@ class TwoProcesses:
         peer = "one Moldau process"
         self.rates = {job: Figure(f"{what}: {job}", "events/s", "synced", Better.HIGHER, peer) for job in queries}
         self.mean = Figure(f"{what}: geometric mean", "events/s", "synced", Better.HIGHER, peer)
+        self.costs = {job: Figure(f"{what}: {job}, CPU per event", "µs", "synced", against=peer) for job in queries}
+        self.cost = Figure(f"{what}: mean CPU per event", "µs", "synced", against=peer)
         self._stack = ExitStack()
         self._expected: dict[str, pl.DataFrame] = {}
         self._events: dict[str, int] = {}
@@ -56,7 +58,7 @@ class TwoProcesses:
 
     @property
     def figures(self) -> tuple[Figure, ...]:
-        return (*self.rates.values(), self.mean)
+        return (*self.rates.values(), self.mean, *self.costs.values(), self.cost)
 
     def warm_up(self, side: Side, scale: Scale) -> None:
         if self._expected:
@@ -79,14 +81,17 @@ class TwoProcesses:
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
         processes = PROCESSES if side.name == "moldau" else 1
         rates = {}
+        costs = {}
         total = Usage()
         for query, figure in self.rates.items():
             events, used = self._run(query, processes)
             rates[figure] = events / used.seconds
+            costs[self.costs[query]] = 1e6 * used.cpu_seconds / events
             total = Usage(total.seconds + used.seconds, total.cpu_seconds + used.cpu_seconds)
             if processes == PROCESSES:
                 self._ceilings[figure] = rates[figure] * (os.cpu_count() or 1) / used.cores
-        return Measured({**rates, self.mean: geometric_mean(rates.values())}, total)
+        means = {self.mean: geometric_mean(rates.values()), self.cost: geometric_mean(costs.values())}
+        return Measured(rates | costs | means, total)
 
     def ceilings(self, side: Side) -> dict[Figure, Ceiling]:
         """The rate at which the processes and the broker would use the whole machine."""
