@@ -1,4 +1,4 @@
-"""Numba kernels that copy, group, hash and encode byte strings, which are `ValueSpans` or Arrow's binary views.
+"""Numba kernels that copy, group, hash, parse and encode byte strings, which are `ValueSpans` or Arrow's binary views.
 
 A view has four 32-bit integers, of which the first is the value's size. A value of up to 12 bytes follows in the view,
 padded with zeros. Otherwise the view has the value's first four bytes, its buffer, and its position in that buffer.
@@ -31,7 +31,9 @@ _MURMUR_FACTOR = 0x5BD1E995
 UUID_BYTES = 36
 _UUID_HYPHENS = 1 << 8 | 1 << 13 | 1 << 18 | 1 << 23
 _UUID_DIGITS = (1 << UUID_BYTES) - 1 ^ _UUID_HYPHENS
-_HYPHEN, _ZERO, _NINE, _A, _F = b"-09af"
+_HYPHEN, _POINT, _ZERO, _NINE, _A, _F = b"-.09af"
+_DIGITS_MAX = 18  # Any number with this many digits fits into 64 bits.
+_POWERS = 10 ** np.arange(_DIGITS_MAX + 1)
 
 
 @scanner
@@ -173,6 +175,38 @@ def are_uuids(views: Any, view_bytes: Any, buffers: Any, sizes: Any) -> bool:
             continue
         if sizes[row] != UUID_BYTES or not is_uuid(view_bytes, view_position(views, buffers, sizes, row)):
             return False
+    return True
+
+
+@scanner
+def parse_decimals(views: Any, view_bytes: Any, buffers: Any, sizes: Any, scale: int, words: Any) -> bool:
+    """Parse numbers such as -1.50 into Arrow's 128-bit decimals, which are the rows of the zeroed matrix `words`.
+
+    Return False if a value has another notation or more than `scale` places, or if it would need more than 64 bits.
+    """
+    for row in range(len(sizes)):
+        if sizes[row] < 0:
+            continue
+        begin = view_position(views, buffers, sizes, row)
+        end = begin + sizes[row]
+        is_negative = byte_at(view_bytes, begin) == _HYPHEN
+        begin += is_negative
+        point = end
+        number = 0
+        for at in range(begin, end):
+            octet = byte_at(view_bytes, at)
+            if _ZERO <= octet <= _NINE:
+                number = number * 10 + octet - _ZERO
+            elif octet == _POINT and point == end and at < end - 1:
+                point = at
+            else:
+                return False
+        places = max(end - point - 1, 0)
+        if places > scale or not 0 < point - begin <= _DIGITS_MAX - scale:
+            return False
+        number *= -_POWERS[scale - places] if is_negative else _POWERS[scale - places]
+        words[row, 0] = number
+        words[row, 1] = number >> 63
     return True
 
 
