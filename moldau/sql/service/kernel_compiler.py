@@ -16,6 +16,6 @@ if __name__ == "__main__":
     table = np.empty((0, 5), np.int64)
     record_kernels.read_records(data, table, numbers, table, table, numbers, numbers, data)
     flat_columns(ValueSpans(data, numbers, numbers), {"field": BIGINT}, ["field"])
-    json_kernels.instants(data, numbers, numbers, np.empty(0, np.bool_))
+    json_kernels.instants(data, numbers, numbers, np.empty(0, np.bool_), 0)
     for copy in (record_kernels.concatenate, json_kernels.gather):
         copy(data, numbers, numbers, data, np.empty(1, np.int64))

@@ -2,7 +2,7 @@
 
 import json
 from dataclasses import dataclass, field
-from datetime import date, timedelta
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
 from random import Random
@@ -10,14 +10,17 @@ from typing import Annotated, Literal
 from uuid import UUID
 
 import msgspec
+import polars as pl
 import pytest
 
 from moldau.streams import App, TestDriver, col, count, header, sum, tumbling
 from moldau.streams.columnar.columns import field_column
 from moldau.streams.columnar.json_cells import ROWS_MIN
+from moldau.streams.columnar.projections import text_columns
 from moldau.streams.columnar.projections.value_projection import DictProjection, projection_of
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.row_metadata import needs_headers
+from moldau.streams.dsl.values.field_types import decimal_type
 from tests.streams.columnar.test_projection import spans
 from tests.support.scale import seed_range
 
@@ -107,6 +110,58 @@ def test_projected_columns_equal_the_decoded_fields(value, columns, seed):
             for name, column in read.items():
                 assert column.equals(field_column(name, rows, root.value), check_dtypes=True, check_names=True), line
     assert 100 < projected < 300
+
+
+class Timed(msgspec.Struct):
+    name: str
+    at: datetime
+
+
+def random_time(dice):
+    """Return a time in a notation that the kernel knows, sometimes with one character changed or removed."""
+    fraction = dice.choice(["", ".5", ".123456", ".1234564", ".9999995", ".123456789"])
+    text = f"2024-12-31{dice.choice('T ')}23:59:59{fraction}{dice.choice(['Z', '+01:00', '-00:30', ''])}"
+    if dice.random() < 0.5:
+        return text, True
+    at = dice.randrange(len(text))
+    return text[:at] + dice.choice(["", *"069:-+. Zx"]) + text[at + 1 :], False
+
+
+@pytest.mark.parametrize("seed", seed_range("value_projection_seeds", test=1, prove=50))
+@pytest.mark.parametrize("column", ["at", "name"])
+def test_the_usual_notations_of_times_are_read_by_column(column, seed, monkeypatch):
+    monkeypatch.setattr("moldau.streams.columnar.projections.projection._LONGEST_PAUSE", 0)
+    source = App("test").stream("in", value=Timed)
+    source.group_by(column).aggregate("groups", n=count())
+    value = source._step.value
+    projection = projection_of(source._step)
+    dice = Random(seed)
+    for _ in range(1000):
+        text, is_usual = random_time(dice)
+        line = json.dumps({"name": "a", "at": text}).encode()
+        if read := projection.read(spans(line)):
+            assert read[column].equals(field_column(column, ValueSerde(value).decode([line]), value)), text
+        elif is_usual:  # An expression fails for a time without a zone, which only the full decode reports.
+            assert (column, datetime.fromisoformat(text).tzinfo) == ("at", None)
+
+
+@pytest.mark.parametrize("seed", seed_range("value_projection_seeds", test=1, prove=50))
+@pytest.mark.parametrize("scale", [0, 2, 9, 20])
+def test_the_kernel_parses_decimals_as_polars_does(scale, seed, monkeypatch):
+    dice = Random(seed)
+    parsed = 0
+    for _ in range(300):
+        whole = "".join(dice.choices("0199", k=dice.choice([0, 1, 1, 3, 9, 10, 16, 17, 18, 19, 25])))
+        fraction = dice.choice(["", "", "", ".", ".0", ".25", ".125", ".999999999", ".1.2", "e1", "-"])
+        texts = pl.Series("price", ["7", None, dice.choice(["", "", "-", "+"]) + whole + fraction])
+        expected = text_columns.from_text(texts, decimal_type(scale))
+        with monkeypatch.context() as patched:
+            patched.setattr(text_columns, "ROWS_MIN", 1)
+            column = text_columns._short_decimals(texts, scale)
+        if column is not None:
+            parsed += 1
+            assert column.equals(expected, check_dtypes=True, check_names=True), texts[-1]
+    assert parsed > 20 or scale > 18
 
 
 def test_repeating_a_fields_type_decodes_no_objects(monkeypatch):

@@ -42,6 +42,11 @@ CHECKS_CASE = 1 << 61  # Rejects a name that differs from a field's name only in
 # Rejects names that are not fields. In this mode, field names must be given in escaped form. The bits of `required` and
 # `nullable` then refer to columns instead of fields, so there may be any number of fields.
 IS_CLOSED = 1 << 62
+# These flags make `instant_at` accept further notations.
+SPACED_TIMES = 1  # a space instead of the T, as Python's `str` writes it
+NAIVE_TIMES = 2  # no time zone; the result is then meaningless
+ROUNDED_TIMES = 4  # up to nine decimal places, which are rounded to six
+TRUNCATED_TIMES = 8  # up to nine decimal places, of which the first six are used
 
 _MAX_DIGITS = 19
 _MAX_TENTH = ((1 << 63) - 10) // 10  # Appending a digit to a number above this limit could overflow.
@@ -299,16 +304,41 @@ def _digits(data: Any, at: int, count: int) -> int:
 
 
 @scanner
-def instant_at(data: Any, at: int, end: int) -> Any:
+def _zone(data: Any, end: int) -> Any:
+    """Return the position of the time zone that ends at `end`, and its minutes. Without one, the position is `end`."""
+    if byte_at(data, end - 1) == _UPPER_Z:
+        return end - 1, 0
+    sign = byte_at(data, end - 6)
+    hours = _digits(data, end - 5, 2)
+    minutes = _digits(data, end - 2, 2)
+    if sign not in (_PLUS, _MINUS) or byte_at(data, end - 3) != _COLON or not (0 <= hours < 24 and 0 <= minutes < 60):
+        return end, 0
+    return end - 6, (hours * 60 + minutes) * (1 if sign == _PLUS else -1)
+
+
+@scanner
+def _microseconds(data: Any, at: int, end: int, notations: int) -> int:
+    """Parse the optional fraction of a second, with its point. Return a negative number if it is not accepted."""
+    if at == end:
+        return 0
+    places = end - at - 1
+    if byte_at(data, at) != _POINT or not 1 <= places <= (9 if notations & (ROUNDED_TIMES | TRUNCATED_TIMES) else 6):
+        return -1
+    nanos = _digits(data, at + 1, places) * _POWERS[9 - places]
+    return (nanos + 500 if notations & ROUNDED_TIMES and nanos >= 0 else nanos) // 1000  # type: ignore[no-any-return]
+
+
+@scanner
+def instant_at(data: Any, at: int, end: int, notations: int) -> Any:
     """Parse an RFC 3339 timestamp, and return whether it is valid and its microseconds since 1970.
 
-    The text must have a time zone and at most six decimal places.
+    The text must have a time zone and at most six decimal places, unless the flags in `notations` allow more.
     """
     if (
-        end - at < 20
+        end - at < 19
         or byte_at(data, at + 4) != _MINUS
         or byte_at(data, at + 7) != _MINUS
-        or byte_at(data, at + 10) != _UPPER_T
+        or not (byte_at(data, at + 10) == _UPPER_T or (byte_at(data, at + 10) == _SPACE and notations & SPACED_TIMES))
     ):
         return False, 0
     year = _digits(data, at, 4)
@@ -326,23 +356,10 @@ def instant_at(data: Any, at: int, end: int) -> Any:
     is_leap = year % 4 == 0 and (year % 100 != 0 or year % 400 == 0)
     if not (1 <= day <= _MONTH_DAYS[month] + (is_leap and month == 2)):
         return False, 0
-    zone = end - 1
-    offset = 0
-    if byte_at(data, zone) != _UPPER_Z:
-        zone = end - 6
-        hours = _digits(data, zone + 1, 2)
-        minutes = _digits(data, zone + 4, 2)
-        if (
-            byte_at(data, zone) not in (_PLUS, _MINUS)
-            or byte_at(data, zone + 3) != _COLON
-            or not (0 <= hours < 24 and 0 <= minutes < 60)
-        ):
-            return False, 0
-        offset = (hours * 60 + minutes) * (1 if byte_at(data, zone) == _PLUS else -1)
-    places = zone - at - 20
-    micros = 0 if places == -1 else -1
-    if 1 <= places <= 6 and byte_at(data, at + 19) == _POINT:
-        micros = _digits(data, at + 20, places) * 10 ** (6 - places)
+    zone, offset = _zone(data, end)
+    if zone == end and not notations & NAIVE_TIMES:
+        return False, 0
+    micros = _microseconds(data, at + 19, zone, notations)
     if micros < 0 or not (0 <= hour < 24 and 0 <= minute < 60 and 0 <= second < 60):
         return False, 0
     year -= month <= 2  # Count years from March, so that the leap day is the last day of a year.
@@ -351,14 +368,14 @@ def instant_at(data: Any, at: int, end: int) -> Any:
 
 
 @scanner
-def instants(data: Any, numbers: Any, ends: Any, present: Any) -> bool:
+def instants(data: Any, numbers: Any, ends: Any, present: Any, notations: int) -> bool:
     """Parse timestamp strings, replacing their start positions in `numbers` by microseconds since 1970.
 
     Return whether all are valid. This kernel is separate from `project`, because few programs need to compile it.
     """
     for record in range(len(numbers)):
         if present[record]:
-            is_valid, numbers[record] = instant_at(data, numbers[record], ends[record])
+            is_valid, numbers[record] = instant_at(data, numbers[record], ends[record], notations)
             if not is_valid:
                 return False
     return True

@@ -232,7 +232,7 @@ def _put_cell(data: Any, at: int, end: int, rule: Any, out: Any, to: int) -> int
                 return _put_time(out, to, number * rule.unit_us, rule.unit_us == DAY_US)
             kind = INT
     elif accepts & INSTANT:
-        is_valid, number = instant_at(data, at + 1, end - 1)
+        is_valid, number = instant_at(data, at + 1, end - 1, 0)
         return _put_time(out, to, number, rule.unit_us == DAY_US) if is_valid else -1
     elif accepts & TEXT:
         is_omitted = end - at > 8 and np.int64(word_at(data, at + 1)) in _OMITTED

@@ -41,7 +41,7 @@ class JsonProjection:
     With `checks_case`, a batch is rejected if a name differs from a field's name only in case. The float fields in
     `as_text` are returned as strings, with their original digits. The fields in `nested` must be JSON objects or
     arrays, and each has a function that reads or validates them. With `pauses`, some batches after a failure are not
-    tried.
+    tried. With `is_closed`, unknown names are rejected. `time_notations` has the kernel's flags for datetime fields.
     """
 
     def __init__(
@@ -54,6 +54,8 @@ class JsonProjection:
         as_text: Collection[str] = (),
         nested: Mapping[str, NestedReader] | None = None,
         pauses: bool = True,
+        is_closed: bool = False,
+        time_notations: Mapping[str, int] | None = None,
     ) -> None:
         nested = nested or {}
         codes = (kernels.INTEGER, kernels.TEXT, kernels.FRACTION, kernels.LITERAL, kernels.TEXT, kernels.ANYTHING)
@@ -64,11 +66,13 @@ class JsonProjection:
         names = [field.encode_name.encode() for field in fields]
         # Parse even unused datetime fields, to validate them.
         times = [name for name in value.schema if value.is_datetime(name)]
-        places = {name: place for place, name in enumerate(dict.fromkeys([*self._columns, *times, *nested]))}
+        stored = [*self._columns, *times, *nested, *(value.schema if is_closed else ())]
+        places = {name: place for place, name in enumerate(dict.fromkeys(stored))}
+        bits = [places[field.name] for field in fields] if is_closed else range(len(fields))  # see `IS_CLOSED`
         self._nested = [(name, places[name], read) for name, read in nested.items()]
         self._longest_pause = _LONGEST_PAUSE if pauses else 0
         self._width = len(places)
-        self._times = [places[name] for name in times]
+        self._times = {places[name]: (time_notations or {}).get(name, 0) for name in times}
         # If a field is missing, the compiled parser can only store null. So mark a field as required if its default is
         # not None. A batch that lacks such a field then falls back to a full decode.
         required = [field.required or (field.name in self._columns and field.default is not None) for field in fields]
@@ -78,9 +82,10 @@ class JsonProjection:
             kernels.name_patterns(names),
             np.asarray([kinds[without_none(field.type)] for field in fields], np.int64),
             np.asarray([places.get(field.name, -1) for field in fields], np.int64),
-            sum(flag << place for place, flag in enumerate(required)),
-            sum((without_none(field.type) != field.type) << place for place, field in enumerate(fields))
-            | (kernels.CHECKS_CASE if checks_case else 0),
+            sum(flag << bit for bit, flag in zip(bits, required, strict=True)),
+            sum((without_none(field.type) != field.type) << bit for bit, field in zip(bits, fields, strict=True))
+            | (kernels.CHECKS_CASE if checks_case else 0)
+            | (kernels.IS_CLOSED if is_closed else 0),
         )
         self._pause = self._paused = 0
 
@@ -131,8 +136,9 @@ class JsonProjection:
         escaped = self._kernels.project(*values, *self._schema, *arrays)
         if escaped < 0:
             return None
-        if not all(self._kernels.instants(data, *(array[place] for array in arrays)) for place in self._times):
-            return None
+        for place, notations in self._times.items():
+            if not self._kernels.instants(data, *(array[place] for array in arrays), notations):
+                return None
         inner = {}
         for field, place, read in self._nested:
             begins, ends, present = (array[place] for array in arrays)

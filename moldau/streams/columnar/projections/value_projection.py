@@ -1,44 +1,43 @@
 """Reads the needed fields of a Python stream's JSON values as columns, for classes and for plain dicts.
 
 `JsonProjection` knows only Structs of simple fields. Other values are described to it by such a Struct, in which
-decimals, dates, UUIDs and enums are text. A nested class has a projection of its own. msgspec validates lists and maps.
+decimals, dates, UUIDs and enums are text. A nested class has a projection of its own. msgspec or pydantic validates
+lists and maps.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import is_dataclass
 from datetime import date
 from decimal import Decimal
-from enum import EnumType
 from functools import partial
 from types import ModuleType
-from typing import Annotated, Any, Literal, get_args, get_origin
+from typing import Annotated, Any, get_args, get_origin
 from uuid import UUID
 
 import msgspec
 
-from moldau.core.base.decoding import described
-from moldau.streams.columnar.model_hooks import read_external
+from moldau.streams.columnar.projections.class_rules import ClassRules, FieldRule, choices_of, msgspec_rules
 from moldau.streams.columnar.projections.projection import (
     MAX_FIELDS,
     PARSED_CLASSES,
     JsonProjection,
     NestedReader,
-    has_plain_decoding,
     needed_fields,
 )
 from moldau.streams.columnar.projections.projection_protocol import Columns, fewest_unusual, inner_columns
 from moldau.streams.columnar.projections.text_columns import from_text
 from moldau.streams.columnar.records import ValueSpans, load_kernels
-from moldau.streams.dsl.topology import SourceNode, Step, fields_read_after
+from moldau.streams.dsl.topology import JSON, SourceNode, Step, fields_read_after
 from moldau.streams.dsl.values.expression_types import EXACT_FLOAT_MAX
 from moldau.streams.dsl.values.field_annotations import without_none
 from moldau.streams.dsl.values.field_types import PRESENCE, FieldType
 from moldau.streams.dsl.values.schema import ValueType, value_type
-from moldau.streams.dsl.values.value_classes import ValueField
+from moldau.streams.dsl.values.value_classes import ValueField, is_model
 
 _TEXT_CLASSES = (Decimal, date, UUID)
+_FLOAT_DIGITS = 15  # A number with at most this many digits is unchanged after a conversion to a float and back.
 _DICT_CLASSES = {
     FieldType.ANY: str,
     FieldType.STR: str,
@@ -49,40 +48,62 @@ _DICT_CLASSES = {
 
 
 class ClassProjection:
-    """Reads the fields of a Struct or a dataclass. Its decimals may be either all strings or all numbers."""
+    """Reads the fields of a Struct, a dataclass or a model. Its decimals may be either all strings or all numbers."""
 
     def __init__(
         self, value: ValueType, needed: Sequence[str], kernels: ModuleType, *, is_nested: bool = False
     ) -> None:
+        rules = _rules(value)
+        assert rules is not None
         self._needed = needed
         self._texts = {field.name: value.schema[field.name] for field in value.fields if _is_text(field)}
-        self._choices = {field.name: choices for field in value.fields if (choices := _choices(field))}
+        self._choices = {field.name: choices for field in value.fields if (choices := choices_of(field))}
+        self._checks = {name: rule.check_constraints for name, rule in rules.fields.items() if rule.check_constraints}
         nested = {
-            field.name: _nested_reader(field, _inner(needed, field), kernels)
+            field.name: _nested_reader(field, rules.fields[field.name], _inner(needed, field), kernels)
             for field in value.fields
             if _is_container(value, field)
         }
         texts = [*self._texts, *self._choices]
-        names = [*(name for name in needed if name in value.schema), *texts]
-        has_decimals = any(kind.family == "decimal" for kind in self._texts.values())
-        structs = [_simple_struct(value, needed, decimal) for decimal in ((str, float) if has_decimals else (str,))]
+        names = [*(name for name in needed if name in value.schema), *texts, *self._checks]
+        decimals = [name for name, kind in self._texts.items() if kind.family == "decimal"]
+        self._through_floats = decimals if rules.reads_numbers_as_floats else []
+        # The constraints of a decimal are checked on its text, which only a JSON string is sure to keep.
+        takes_numbers = decimals and self._checks.keys().isdisjoint(decimals)
         self._parsers = [
-            JsonProjection(struct, names, kernels, as_text=texts, nested=nested, pauses=not is_nested)
-            for struct in structs
+            JsonProjection(
+                _simple_struct(value, rules, needed, decimal),
+                names,
+                kernels,
+                as_text=texts,
+                nested=nested,
+                pauses=not is_nested,
+                is_closed=rules.is_closed,
+                time_notations=_time_notations(rules, needed, kernels),
+            )
+            for decimal in ((str, float) if takes_numbers else (str,))
         ]
 
     def read(self, values: ValueSpans) -> Columns | None:
         """Return the needed fields as columns, or None if the caller has to decode the values in full."""
         for parser in self._parsers:
             if (columns := parser.read(values)) is not None:
-                return self._converted(columns)
+                has_numbers = parser is not self._parsers[0]
+                return None if has_numbers and self._may_lose_digits(columns) else self._converted(columns)
         return None
 
     def unusual(self, values: ValueSpans) -> list[int] | None:
         return fewest_unusual(self._parsers, values)
 
+    def _may_lose_digits(self, columns: Columns) -> bool:
+        """Return whether the class may read a JSON number as another decimal than the one that is written."""
+        return any((columns[name].str.len_bytes() > _FLOAT_DIGITS).any() for name in self._through_floats)
+
     def _converted(self, columns: Columns) -> Columns | None:
+        """Check the parser's columns, and convert the needed ones. Return None if a value may be invalid."""
         if not all(columns[name].is_in(choices).all() for name, choices in self._choices.items()):
+            return None
+        if not all(_accepts(check, columns[name].drop_nulls().to_list()) for name, check in self._checks.items()):
             return None
         for name, kind in self._texts.items():
             if (column := from_text(columns[name], kind)) is None:
@@ -123,23 +144,45 @@ def projection_of(root: Step) -> ClassProjection | DictProjection | None:
     if value.type is dict:
         fields = _dict_fields(root, needed)
         return DictProjection(fields, kernels) if fields else None
+    # With a JSON Schema, a model's values pass through a Struct first, which accepts less than pydantic.
+    if is_model(value.type) and isinstance(root.what, SourceNode) and root.what.format != JSON:
+        return None
     return ClassProjection(value, needed, kernels) if _is_supported(value.type, needed) else None
 
 
 def _is_supported(cls: Any, needed: Sequence[str]) -> bool:
     """Return whether `ClassProjection` can read the needed columns of a type."""
-    if not isinstance(cls, type) or not (issubclass(cls, msgspec.Struct) or is_dataclass(cls)):
+    if not isinstance(cls, type) or not (issubclass(cls, msgspec.Struct) or is_dataclass(cls) or is_model(cls)):
         return False
     value = value_type(cls)
     for field in value.fields:
+        declared = without_none(field.type)
         if _is_container(value, field):
             inner = _inner(needed, field)
-            is_read = not inner or _is_supported(without_none(field.type), inner)
+            is_read = not inner or (is_model(declared) == is_model(cls) and _is_supported(declared, inner))
             if field.name in needed or not is_read:
                 return False
-        elif not (without_none(field.type) in PARSED_CLASSES or _is_text(field) or _choices(field)):
+        elif not (declared in PARSED_CLASSES or _is_text(field) or choices_of(field)):
             return False
-    return has_plain_decoding(value) and not any(value.schema[name] is FieldType.ANY for name in needed)
+    return _rules(value) is not None and not any(value.schema[name] is FieldType.ANY for name in needed)
+
+
+def _rules(value: ValueType) -> ClassRules | None:
+    """Return the rules by which a class is read, or None if its values must be decoded in full."""
+    if not is_model(value.type):
+        return msgspec_rules(value)
+    from moldau.streams.columnar.projections.model_rules import model_rules  # This module needs pydantic.
+
+    return model_rules(value)
+
+
+def _time_notations(rules: ClassRules, needed: Sequence[str], kernels: ModuleType) -> dict[str, int]:
+    """Return the notations of times that each field accepts. A time that a step reads must have a time zone."""
+    notations = kernels.SPACED_TIMES | (kernels.ROUNDED_TIMES if rules.rounds_times else kernels.TRUNCATED_TIMES)
+    return {
+        name: notations if rule.needs_time_zone or name in needed else notations | kernels.NAIVE_TIMES
+        for name, rule in rules.fields.items()
+    }
 
 
 def _inner(needed: Sequence[str], field: ValueField) -> list[str]:
@@ -150,32 +193,25 @@ def _is_container(value: ValueType, field: ValueField) -> bool:
     return value.schema[field.name].family in ("struct", "list", "map") or without_none(field.type) in (dict, list)
 
 
-def _choices(field: ValueField) -> list[str]:
-    """Return the values of an enum or a Literal of strings, or an empty list for other fields."""
-    declared = without_none(field.type)
-    if isinstance(declared, EnumType):
-        choices = [member.value for member in declared.__members__.values()]  # type: ignore[var-annotated]
-    else:
-        choices = list(get_args(declared)) if get_origin(declared) is Literal else []
-    return choices if all(type(choice) is str for choice in choices) else []
-
-
-def _nested_reader(field: ValueField, needed: Sequence[str], kernels: ModuleType) -> NestedReader:
-    declared = without_none(field.type)
+def _nested_reader(field: ValueField, rule: FieldRule, needed: Sequence[str], kernels: ModuleType) -> NestedReader:
     if needed:
-        return ClassProjection(value_type(declared), needed, kernels, is_nested=True).read
-    return partial(_validated, msgspec.json.Decoder(described(declared), dec_hook=read_external))
+        return ClassProjection(value_type(without_none(field.type)), needed, kernels, is_nested=True).read
+    return partial(_validated, rule.decode_array)
 
 
-def _validated(decoder: msgspec.json.Decoder[Any], values: ValueSpans) -> Columns | None:
+def _validated(decode_array: Callable[[bytes], object], values: ValueSpans) -> Columns | None:
     """Decode JSON values that no step reads. Return no columns if all are valid, or else None."""
-    lines, ends = values._replace(sizes=values.sizes + 1).concatenated()
-    lines[ends[1:] - 1] = ord("\n")
+    items, ends = values._replace(sizes=values.sizes + 1).concatenated()
+    items[ends[1:] - 1] = ord(",")
+    return {} if _accepts(decode_array, b"[%b]" % items[:-1].tobytes()) else None
+
+
+def _accepts(validate: Callable[[Any], object], values: Any) -> bool:
     try:
-        decoder.decode_lines(lines.data)
+        validate(values)
     except Exception:  # noqa: BLE001 - __post_init__ may raise anything
-        return None
-    return {}
+        return False
+    return True
 
 
 def _dict_fields(root: Step, needed: Sequence[str]) -> dict[str, tuple[str, type]] | None:
@@ -203,10 +239,10 @@ def _is_text(field: ValueField) -> bool:
     return declared in _TEXT_CLASSES or (get_origin(declared) is Annotated and get_args(declared)[0] is Decimal)
 
 
-def _simple_struct(value: ValueType, needed: Sequence[str], decimal: type) -> ValueType:
+def _simple_struct(value: ValueType, rules: ClassRules, needed: Sequence[str], decimal: type) -> ValueType:
     """Return the Struct that describes a class to the parser, with decimals of the JSON type `decimal`."""
     declared: list[Any] = []
-    for field, has_default in zip(value.fields, _have_defaults(value), strict=True):
+    for field in value.fields:
         kind = without_none(field.type)
         if _is_container(value, field):
             kind = dict
@@ -216,14 +252,7 @@ def _simple_struct(value: ValueType, needed: Sequence[str], decimal: type) -> Va
             kind |= None
         # The parser only needs to know whether a default is None. It cannot fill in the fields of a nested default.
         default = None if field.default is None else ""
-        may_lack = has_default and (default is None or not _inner(needed, field))
+        may_lack = rules.fields[field.name].has_default and (default is None or not _inner(needed, field))
         declared.append((field.name, kind, default) if may_lack else (field.name, kind))
-    json_names = {field.name: field.encode_name for field in value.fields}
+    json_names = {name: rule.json_name for name, rule in rules.fields.items()}
     return value_type(msgspec.defstruct("Fields", declared, rename=json_names, kw_only=True))
-
-
-def _have_defaults(value: ValueType) -> list[bool]:
-    """Return for each field whether the JSON may lack it."""
-    if value.is_struct:
-        return [not field.required for field in msgspec.structs.fields(value.type)]
-    return [field.default is not msgspec.NODEFAULT for field in value.fields]
