@@ -9,10 +9,11 @@ filter only the frame, and leave `rows` unchanged.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import cache, lru_cache
+from itertools import compress
 from typing import Any
 
 import numpy as np
@@ -122,7 +123,19 @@ class ColumnBatch:
         """Return the value of each record in the frame, in order."""
         if isinstance(self._rows, LazyValues) and len(self) < self._rows.size:
             return self._rows.decode(self.frame[ROW].to_list())
-        return list(map(self.rows.__getitem__, self.frame.get_column(ROW).to_list()))
+        return list(self.each_value())
+
+    def each_value(self) -> Iterator[Any]:
+        """Build all values if necessary, and iterate over those of the records in the frame."""
+        rows = self.rows
+        indexes = self.frame.get_column(ROW)
+        if len(indexes) >= max(QUERY_ROWS, len(rows) // 2):
+            numbers = indexes.to_numpy()
+            if (numbers[1:] > numbers[:-1]).all():  # A mask needs no Python integer for each record.
+                mask = np.zeros(len(rows), np.bool_)
+                mask[numbers] = True
+                return compress(rows, mask.tobytes())
+        return map(rows.__getitem__, indexes.to_list())
 
     def original_json(self) -> pl.Series | None:
         """Return the undecoded JSON of each record, or None if it was not kept."""

@@ -16,6 +16,7 @@ import numpy.typing as npt
 import polars as pl
 
 QUERY_ROWS = 512  # Fewer rows than this are processed faster in Python than by a polars query.
+_FILTERED_ROWS = 1 << 16  # Fewer rows than this are filtered faster column by column than by a query.
 _ALL_INDEXES = np.arange(QUERY_ROWS, dtype=np.uint32).tobytes()
 _CHUNKED_SLOWDOWN = 8  # Reading a row from a chunked column costs as much as copying this many rows.
 
@@ -61,7 +62,7 @@ def set_columns(frame: pl.DataFrame, columns: Iterable[pl.Series]) -> pl.DataFra
 
 def filter_rows(frame: pl.DataFrame, condition: pl.Expr | pl.Series) -> pl.DataFrame:
     """Return the rows for which the condition is true."""
-    if frame.height >= QUERY_ROWS:
+    if frame.height >= (_FILTERED_ROWS if isinstance(condition, pl.Series) else QUERY_ROWS):
         return frame.filter(condition)
     flags = condition if isinstance(condition, pl.Series) else frame.select_seq(condition).to_series()
     return frame_of([column.filter(flags) for column in frame.get_columns()])

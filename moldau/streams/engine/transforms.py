@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
+from itertools import pairwise
 from types import CoroutineType
 from typing import Any, TypeVar
 
@@ -49,6 +50,7 @@ FAILED = object()
 RESULT = "\0result"
 
 _TIME_MAX = 1 << 61
+_RAISED = 2  # the outcome of a predicate that is neither False nor True
 
 T = TypeVar("T")
 
@@ -62,7 +64,7 @@ class Evaluator:
 
     def filtered(self, predicate: Selector, batch: ColumnBatch, rejections: DroppedRecords) -> Iterator[ColumnBatch]:
         if not isinstance(predicate, Expr):
-            return (kept for kept, _ in self.split(predicate, batch, rejections))
+            return _with_outcomes(predicate, batch, rejections, [True])
         condition, fields = self._compile(predicate, batch.value)
         return attempted(
             batch, rejections, lambda piece: piece.having(filter_rows(piece.with_fields(fields), condition))
@@ -72,6 +74,9 @@ class Evaluator:
         self, predicate: Selector, batch: ColumnBatch, rejections: DroppedRecords
     ) -> Iterator[tuple[ColumnBatch, ColumnBatch]]:
         """Yield pairs of batches: the records for which `predicate` is true, and the other records."""
+        if not isinstance(predicate, Expr):
+            yield from pairwise(_with_outcomes(predicate, batch, rejections, [True, False]))
+            return
         for piece, results in self.evaluated(predicate, batch, rejections, _truth, pl.Boolean):
             is_true = results.fill_null(False) if results.null_count() else results
             yield piece.having(filter_rows(piece.frame, is_true)), piece.having(filter_rows(piece.frame, ~is_true))
@@ -343,6 +348,33 @@ def _results(
             rejections.fail(batch.frame[ORIGIN][len(results)], error)
             results.append(FAILED)
     return results
+
+
+def _with_outcomes(
+    predicate: Callable[[Any], Any], batch: ColumnBatch, rejections: DroppedRecords, wanted: Sequence[bool]
+) -> Iterator[ColumnBatch]:
+    """Call a predicate once for each value, and yield a batch of the records with each of the `wanted` outcomes.
+
+    A call that raises is reported. The batches have no columns of fields, because the predicate may change the values.
+    """
+    if not len(batch):
+        return
+    batch = batch.materialized()
+    if rejections.spans is not None:
+        predicate = rejections.spans.for_rows(predicate, batch.frame)
+    # `_results` would need a wrapper for the conversion, and each further call costs as much as a typical predicate.
+    outcomes: list[int] = []
+    for value in batch.each_value():
+        try:
+            result = predicate(value)
+            outcomes.append(result if result is True or result is False else _truth(result))
+        except RECORD_ERRORS as error:
+            rejections.fail(batch.frame[ORIGIN][len(outcomes)], error)
+            outcomes.append(_RAISED)
+    frame = _without_fields(batch.frame)
+    codes = np.frombuffer(bytes(outcomes), np.uint8)
+    for outcome in wanted:
+        yield batch.having(filter_rows(frame, pl.Series(codes == outcome)))
 
 
 def _without_fields(frame: pl.DataFrame) -> pl.DataFrame:

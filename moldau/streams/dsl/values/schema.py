@@ -13,6 +13,8 @@ import copy
 import typing
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, is_dataclass
+from functools import cache
+from keyword import iskeyword
 from operator import attrgetter
 from typing import Any
 
@@ -109,7 +111,7 @@ class ValueType:
         if self.is_plain:
             return values
         if name in self.schema and not self.is_dict and not self.union:
-            return list(map(attrgetter(name), values))
+            return _attribute_reader(name)(values)
         path, _ = self.schema.split(name)
         if self.union:
             return [_at(self.union.field_value(value, path[0]), path[1:]) for value in values]
@@ -165,6 +167,14 @@ class ValueType:
 
 def _is_plain(kind: Any) -> bool:
     return kind in _PLAIN or kind is list or typing.get_origin(kind) is list or is_array_type(kind)
+
+
+@cache
+def _attribute_reader(name: str) -> Callable[[Sequence[Any]], list[Any]]:
+    """Return a function that lists an attribute of values. Generated code takes half the time of `attrgetter`."""
+    if not name.isascii() or not name.isidentifier() or iskeyword(name):
+        return lambda values: list(map(attrgetter(name), values))
+    return eval(f"lambda values: [value.{name} for value in values]")  # type: ignore[no-any-return]
 
 
 def _at(value: Any, path: Sequence[str]) -> Any:
