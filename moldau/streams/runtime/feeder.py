@@ -43,6 +43,9 @@ _PIECE_S = 0.3
 # slow.
 _FIRST_PIECE = 1
 _LARGEST_PIECE = 4096
+# A piece has a fixed cost of about a millisecond, so it may be larger if it then takes no longer than this.
+_QUICK_PIECE_S = 0.05
+_LARGEST_QUICK_PIECE = 1 << 15
 _SLOW_PIECE_S = 1.0  # If a piece took longer than this, it may have caused a transaction timeout.
 
 
@@ -167,7 +170,7 @@ class RecordFeeder:
         for partition, _, stop in runs(owners, len(records)) if took_s > _SLOW_PIECE_S else ():
             last = int(records.offsets[stop - 1])
             self.slow_until[topic, partition] = max(last, self.slow_until.get((topic, partition), -1))
-        self._piece[topic] = max(1, min(int(len(records) * _PIECE_S / took_s), 4 * most, _LARGEST_PIECE))
+        self._piece[topic] = min(piece_size(len(records) / took_s), 4 * most)
 
     def _decode(self, part: FetchedPartition) -> RecordColumns:
         """Decode fetched records into columns, and note their average size."""
@@ -177,3 +180,10 @@ class RecordFeeder:
         spans = records.nullable_spans
         self._record_bytes[part.topic] = 1 + (len(spans.data) // (len(records) + 1) if spans else 0)
         return records
+
+
+def piece_size(records_per_s: float) -> int:
+    """Return how many records the user's functions may get at once, if they have just run at this rate."""
+    usual = min(records_per_s * _PIECE_S, _LARGEST_PIECE)
+    quick = min(records_per_s * _QUICK_PIECE_S, _LARGEST_QUICK_PIECE)
+    return int(max(1, usual, quick))

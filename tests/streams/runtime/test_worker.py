@@ -194,6 +194,13 @@ def test_a_piece_that_timed_out_is_repeated_in_single_records_and_counters_go_on
     assert (running.engine.fed, running.engine.dropped) == ({"words": 60}, {"null-value": 30})
 
 
+@pytest.mark.parametrize(
+    ("records_per_s", "size"), [(0.1, 1), (1000, 300), (80_000, 4096), (200_000, 10_000), (5_000_000, 32_768)]
+)
+def test_only_quick_functions_get_large_pieces(records_per_s: float, size: int) -> None:
+    assert feeder.piece_size(records_per_s) == size
+
+
 @pytest.mark.slow
 def test_a_hung_async_call_keeps_no_transaction_open(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     started = threading.Event()
