@@ -8,13 +8,14 @@ from __future__ import annotations
 import secrets
 from collections.abc import Sequence
 from itertools import takewhile
+from operator import eq
 from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from moldau.streams.columnar.frames import QUERY_ROWS, take_columns, take_rows
+from moldau.streams.columnar.frames import QUERY_ROWS, select_columns, take_columns, take_rows
 from moldau.streams.columnar.records import Numbers, load_kernels
 
 ROWS_MIN = 2048  # Smaller batches skip the kernels, so that tests need not wait for compilation.
@@ -22,6 +23,7 @@ _SIMPLE_TYPES = {pl.Int64, pl.String, pl.Binary}
 _INLINE_BYTES = 12  # Arrow stores strings up to this size inside their 16-byte view, padded with zeros.
 _MULTIPLIER = np.uint64(secrets.randbits(64) | 1)  # random, so that nobody can craft colliding keys
 _INDEX = "\0index"
+_BYTE_MASKS = np.array([(1 << 64) - (1 << 64 - 8 * size) for size in range(9)], np.uint64)  # keep the leading bytes
 # A run is a series of adjacent rows with equal keys. If the average run has at least _RUN_ROWS rows, whole runs are
 # grouped instead of single rows.
 _RUN_ROWS = 256
@@ -182,12 +184,15 @@ def first_rows(frame: pl.DataFrame, by: Sequence[str]) -> pl.Series:
 def sorted_by(frame: pl.DataFrame, by: Sequence[str]) -> pl.DataFrame:
     """Sort a frame by keys that are unique.
 
-    Integer keys are packed into one number, which NumPy sorts much faster than polars sorts several columns.
+    Integer keys and the start of a string are packed into one number, which NumPy sorts much faster than polars sorts
+    strings or several columns.
     """
     if frame.height < ROWS_MIN:
         return frame.sort(by) if frame.height > 1 else frame
-    integers = takewhile(lambda column: column.dtype == pl.Int64 and not column.null_count(), map(frame.get_column, by))
-    columns = [column.to_numpy() for column in integers]
+    keys = list(takewhile(lambda column: not column.null_count(), map(frame.get_column, by)))
+    columns = [column.to_numpy() for column in takewhile(lambda column: column.dtype == pl.Int64, keys)]
+    if len(columns) < len(keys) and keys[len(columns)].dtype == pl.String:
+        columns += _leading_bytes(keys[len(columns)])
     while columns and (codes := _packed(columns)) is None:
         columns.pop()
     if not columns or codes is None:
@@ -195,8 +200,23 @@ def sorted_by(frame: pl.DataFrame, by: Sequence[str]) -> pl.DataFrame:
     if (codes[1:] > codes[:-1]).all():
         return frame
     order = sort_order(codes)
-    # The order is correct if all key columns were packed, or if the packed columns have no ties.
-    return take_rows(frame, order) if len(columns) == len(by) or np.diff(codes[order]).all() else frame.sort(by)
+    is_repeated = np.diff(codes[order], prepend=-1) == 0
+    if len(ties := np.flatnonzero(is_repeated | np.roll(is_repeated, -1))):
+        tied = take_rows(select_columns(frame, by), order[ties])
+        order[ties] = order[ties][tied.with_row_index(_INDEX).sort(by)[_INDEX].to_numpy()]
+    return take_rows(frame, order)
+
+
+def _leading_bytes(texts: pl.Series) -> list[Numbers]:
+    """Return the eight bytes after the common prefix of all strings, as two columns. Zeros pad a short string."""
+    skipped = sum(takewhile(bool, map(eq, str(texts.min()).encode(), str(texts.max()).encode())))
+    array = texts.alias("texts").to_arrow(compat_level=pl.CompatLevel.oldest())
+    _, bounds, content = array.buffers()
+    ends = np.frombuffer(bounds, np.int64, len(texts) + 1, 8 * array.offset)
+    data = np.concatenate([np.frombuffer(content, np.uint8), np.zeros(8, np.uint8)])
+    words = np.ndarray((len(data) - 7,), ">u8", data, 0, (1,))[ends[:-1] + skipped]
+    words = (words & _BYTE_MASKS[np.minimum(np.diff(ends) - skipped, 8)]).view(np.int64)
+    return [words >> 32 & 0xFFFF_FFFF, words & 0xFFFF_FFFF]
 
 
 def sort_order(*columns: Numbers) -> Numbers:

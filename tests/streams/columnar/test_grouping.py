@@ -45,6 +45,16 @@ def test_groups_and_order_are_those_of_polars(seed: int) -> None:
     assert sorted_by(distinct, distinct.columns).equals(distinct.sort(distinct.columns))
 
 
+@pytest.mark.parametrize("prefix", ["", "région-"])
+@pytest.mark.parametrize("longest", [0, 3, 8, 12])
+def test_strings_have_the_order_of_polars(prefix: str, longest: int) -> None:
+    rng = random.Random(longest)
+    texts = [prefix + "".join(rng.choices("\0abé\U0001f600", k=rng.randint(0, longest))) for _ in range(3000)]
+    frame = pl.DataFrame({"window": rng.choices([-5, 7], k=3000), "text": texts, "last": range(3000, 0, -1)})[5:]
+    for by in (frame.columns, frame.columns[1:]):
+        assert sorted_by(frame, by).equals(frame.sort(by))
+
+
 @pytest.mark.essential
 @pytest.mark.parametrize("seed", seed_range("groupings", test=15, prove=1000))
 def test_runs_and_small_ranges_have_the_groups_keys_and_extremes_of_single_rows(seed: int) -> None:

@@ -36,7 +36,10 @@ import polars as pl
 
 from moldau.streams.aggregation.partial.part_chunks import CHUNK_TAG, decode_chunk
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
+from moldau.streams.columnar.binary import ByteStrings, nulls
+from moldau.streams.columnar.kernel_loading import load_kernels
 from moldau.streams.columnar.keys import group_key
+from moldau.streams.columnar.msgpack_rows import msgpack_rows
 from moldau.streams.columnar.serde import stored_row
 from moldau.streams.dsl.values.schema import FieldType
 from moldau.streams.state.closed_windows import ClosedWindow, ClosingCursor
@@ -52,6 +55,7 @@ _PARTS = 3
 _TIME = 4
 _ARRAY_16 = 0xDC  # msgpack: two bytes of length follow
 _CLOSED = "closed:"
+_COLUMNAR_ROWS = 4096  # Fewer rows than this are encoded faster one by one.
 
 
 class TableCheckpoint(msgspec.Struct):
@@ -106,6 +110,15 @@ class ChangelogFormat:
     def rows(self, state: pl.DataFrame) -> Iterator[tuple[bytes, bytes]]:
         """Yield the changelog key and value of each row in `state`."""
         return zip(self.closed(state), self.values(state), strict=True)
+
+    def encoded(self, state: pl.DataFrame) -> tuple[ByteStrings, ByteStrings]:
+        """Return the changelog keys and the values of `state`. Many rows are encoded without a Python call for each."""
+        keys = values = None
+        if state.height >= _COLUMNAR_ROWS and load_kernels() is not None:
+            *group, window = map(state.get_column, self._aggregator.keys)
+            keys = msgpack_rows([window, *group])
+            values = msgpack_rows(self._order.to_stored(state.get_columns()[self._groups + 1 :], nulls(state.height)))
+        return keys or list(self.closed(state)), values or list(self.values(state))
 
     def values(self, state: pl.DataFrame) -> Iterator[bytes]:
         columns = [column.to_list() for column in state.get_columns()[self._groups + 1 :]]

@@ -13,15 +13,17 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import reduce
-from typing import Any
+from functools import cache, partial, reduce
+from typing import Any, Literal
 
 import numpy as np
 import numpy.typing as npt
 import polars as pl
 
+from moldau.streams.aggregation.partial.partial_aggregates import WINDOW
 from moldau.streams.aggregation.partial.spilled_rows import DELETED, SpilledRows
-from moldau.streams.columnar.frames import select_columns
+from moldau.streams.columnar.batch import ROW, row_numbers
+from moldau.streams.columnar.frames import select_columns, take_rows
 from moldau.streams.state.row_tuples import NO_TUPLES, Key, Row, from_tuples, to_tuples
 
 _TUPLE_ROWS = 2048  # the most rows to keep as tuples
@@ -70,12 +72,12 @@ class _Layer:
             at += 1
         return None
 
-    def having(self, by: pl.DataFrame, hashes: Hashes) -> pl.DataFrame:
-        """Return the rows with the keys in `by`. `hashes` holds the hashes of those keys, sorted and unique."""
+    def having(self, by: pl.DataFrame, hashes: Callable[[], Hashes]) -> pl.DataFrame:
+        """Return the rows with the keys in `by`. `hashes` returns the hashes of those keys, sorted and unique."""
         rows = self.rows
-        if rows.height > _INDEX_THRESHOLD * len(hashes):
+        if rows.height > _INDEX_THRESHOLD * by.height:
             known, order = self.index()
-            first, after = (np.searchsorted(known, hashes, side) for side in ("left", "right"))
+            first, after = (np.searchsorted(known, hashes(), side) for side in ("left", "right"))
             is_hit = after > first
             if not is_hit.any():
                 return rows.clear()
@@ -83,7 +85,19 @@ class _Layer:
             while (is_hit := after > first + len(places)).any():  # Include other rows with the same hash.
                 places.append(first[is_hit] + len(places))
             rows = rows[order[np.concatenate(places)]]
-        return rows.join(by, on=self._keys, how="semi", nulls_equal=True)
+        return _joined(rows, by, self._keys, "semi")
+
+
+def _joined(rows: pl.DataFrame, by: pl.DataFrame, keys: Sequence[str], how: Literal["semi", "anti"]) -> pl.DataFrame:
+    """Return the rows whose keys are in `by`, or with "anti" the other rows."""
+    # All rows have the same window, and polars joins much faster on one column than on two.
+    return rows.join(by, on=[name for name in keys if name != WINDOW], how=how, nulls_equal=True)
+
+
+def _distinct_hashes(rows: pl.DataFrame, keys: Sequence[str]) -> Hashes:
+    """Return the sorted hashes of the keys, without repeats. `np.unique` takes ten times as long."""
+    hashes = np.sort(_hashes(rows, keys).to_numpy())
+    return np.delete(hashes, np.flatnonzero(hashes[1:] == hashes[:-1]))
 
 
 def _hashes(rows: pl.DataFrame, keys: Sequence[str]) -> pl.Series:
@@ -96,7 +110,8 @@ def _hashes(rows: pl.DataFrame, keys: Sequence[str]) -> pl.Series:
 class LayeredFrame:
     """Holds rows by key in layers, where a newer row replaces an older one.
 
-    Any thread may read an instance that is no longer being changed.
+    All rows, and the keys of all lookups, belong to one window. Any thread may read an instance that is no longer
+    being changed.
     """
 
     __slots__ = ("_base", "_keys", "_memory_bytes", "_merged", "_older", "_tuples", "spilled")
@@ -172,12 +187,17 @@ class LayeredFrame:
         Usually the same few keys change repeatedly. That case has a fast path with fewer polars calls, because each
         call costs as much as processing a thousand rows.
         """
-        recent = self._recent_rows(by)
-        merged = merge([self._with_older(recent, by), by])
-        if recent.height == self._recent.height:
+        if by.height > _MIN_LAYER_ROWS:  # The result would be folded into these layers, with a second join.
+            self._absorb(by.height)
+        recent = self._recent
+        found = recent.hstack([row_numbers(ROW, recent.height)])
+        found = _joined(found, by, self._keys, "semi") if recent.height else found
+        places = found.drop_in_place(ROW).to_numpy()
+        merged = merge([self._with_older(found, by), by])
+        if found.height == recent.height:
             self._recent = merged
-        elif recent.height:
-            self._recent = _replaced(self._recent, merged, self._keys)
+        elif found.height:
+            self._recent = _concat([take_rows(recent, np.delete(np.arange(recent.height), places)), merged])
         else:
             self._recent = _concat([self._recent, merged])
         self._fold()
@@ -185,16 +205,13 @@ class LayeredFrame:
 
     def get(self, by: pl.DataFrame) -> pl.DataFrame:
         """Return the rows with the keys in `by`."""
-        return self._with_older(self._recent_rows(by), by)
-
-    def _recent_rows(self, by: pl.DataFrame) -> pl.DataFrame:
         recent = self._recent
-        return recent.join(by, on=self._keys, how="semi", nulls_equal=True) if recent.height else recent
+        return self._with_older(_joined(recent, by, self._keys, "semi") if recent.height else recent, by)
 
     def _with_older(self, rows: pl.DataFrame, by: pl.DataFrame) -> pl.DataFrame:
         """Complete a lookup of the keys in `by`. Keys that `rows` lacks are searched in older layers and on disk."""
         if self._older and rows.height < by.height:
-            hashes = np.unique(_hashes(by, self._keys).to_numpy())
+            hashes = cache(partial(_distinct_hashes, by, self._keys))
             frames = [rows, *(layer.having(by, hashes) for layer in reversed(self._older))]
             frames = [frame for frame in frames if frame.height]
             if len(frames) > 1:
@@ -202,7 +219,7 @@ class LayeredFrame:
             elif frames:
                 (rows,) = frames
         if self.spilled is not None and rows.height < by.height:
-            missing = by.join(rows, on=self._keys, how="anti", nulls_equal=True) if rows.height else by
+            missing = _joined(by, rows, self._keys, "anti") if rows.height else by
             if (stored := self.spilled.get(missing)) is not None:
                 rows = _concat([rows, stored]) if rows.height else stored
         return live_rows(rows)
@@ -217,7 +234,7 @@ class LayeredFrame:
         if self._older or self.spilled is not None:
             self.put(_concat([self._recent.clear(), keys.with_columns(pl.lit(True).alias(DELETED))]))
         else:
-            self._recent = self._recent.join(keys, on=self._keys, how="anti", nulls_equal=True)
+            self._recent = _joined(self._recent, keys, self._keys, "anti")
             self._memory_bytes = None
 
     def _fold(self) -> None:
@@ -225,14 +242,16 @@ class LayeredFrame:
         self._memory_bytes = None
         if self._recent.height <= _MIN_LAYER_ROWS:
             return
-        rows = self._recent
-        older = list(self._older)
-        while older and older[-1].rows.height < _GROWTH_FACTOR * rows.height:
-            rows = _replaced(older.pop().rows, rows, self._keys)
-        if not older and self.spilled is None:
-            rows = live_rows(rows)
-        self._older = (*older, _Layer(rows, self._keys))
-        self._recent = live_rows(self._recent.clear())
+        self._absorb()
+        rows = self._recent if self._older or self.spilled is not None else live_rows(self._recent)
+        self._older = (*self._older, _Layer(rows, self._keys))
+        self._recent = live_rows(rows.clear())
+
+    def _absorb(self, added: int = 0) -> None:
+        """Move each layer into the recent rows if it is not much larger than they are, or than `added` new rows."""
+        while self._older and self._older[-1].height < _GROWTH_FACTOR * max(self._recent.height, added):
+            self._recent = _replaced(self._older[-1].rows, self._recent, self._keys)
+            self._older = self._older[:-1]
 
     def in_memory(self) -> pl.DataFrame:
         """Return the rows that are held in memory, including deletion markers."""
@@ -263,14 +282,14 @@ class LayeredFrame:
 
     def _unchanged(self, spilled: pl.DataFrame) -> pl.DataFrame:
         """Return the rows from disk that no row in memory replaces."""
-        hashes = np.unique(_hashes(spilled, self._keys).to_numpy())
+        hashes = cache(partial(_distinct_hashes, spilled, self._keys))
         return self._without(spilled, [self._recent, *(layer.having(spilled, hashes) for layer in self._older)])
 
     def _without(self, rows: pl.DataFrame, newer: Sequence[pl.DataFrame]) -> pl.DataFrame:
         """Return the rows whose keys do not occur in any of the `newer` frames."""
         for frame in newer:
             if frame.height:
-                rows = rows.join(frame, on=self._keys, how="anti", nulls_equal=True)
+                rows = _joined(rows, frame, self._keys, "anti")
         return rows
 
     def _frames(self) -> list[pl.DataFrame]:
@@ -333,4 +352,4 @@ def _replaced(older: pl.DataFrame, newer: pl.DataFrame, keys: Sequence[str]) -> 
     """Combine two frames, so that rows of `newer` replace rows of `older` with the same keys."""
     if not older.height or not newer.height:
         return older if older.height else newer
-    return _concat([older.join(newer, on=keys, how="anti", nulls_equal=True), newer])
+    return _concat([_joined(older, newer, keys, "anti"), newer])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 
 import msgspec
 import polars as pl
@@ -17,6 +17,7 @@ from moldau.streams.aggregation.partial.internal_formats import (
 )
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.aggregation.partial.table_replica import TableReplica
+from moldau.streams.columnar.binary import ByteStrings
 from moldau.streams.errors import StateMismatch
 from moldau.streams.execution.changelog_writer import ChangelogWriter
 from moldau.streams.state.closed_windows import ClosedWindow, ClosedWindows
@@ -46,9 +47,9 @@ class TableChangelog:
         self._last_status: object = None  # what the last checkpoint depended on, besides the times of the sources
 
     def put(self, rows: pl.DataFrame) -> None:
-        self.put_encoded(list(self._format.closed(rows)), list(self._format.values(rows)))
+        self.put_encoded(*self._format.encoded(rows))
 
-    def put_encoded(self, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
+    def put_encoded(self, keys: ByteStrings, values: ByteStrings) -> None:
         """Write rows to the changelog, preceded by the state schema if that has not been written yet."""
         if not self.has_shape:
             self._write([SHAPE_KEY], [self._aggregator.shape.encode()], None)

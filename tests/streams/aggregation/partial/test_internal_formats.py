@@ -7,6 +7,7 @@ from datetime import timedelta
 
 import msgspec
 import polars as pl
+import pytest
 
 from moldau.streams import App, count, max, sum, tumbling
 from moldau.streams.aggregation.partial.internal_formats import (
@@ -55,6 +56,13 @@ def test_the_changelog_rebuilds_the_state() -> None:
     assert form.decode_changes(dict(records))[0].rows() == ROWS
     closed = [(key, None) for key in form.closed(state().head(1))]
     assert form.decode_changes(dict([*records, *closed]))[0].rows() == ROWS[1:]
+
+
+@pytest.mark.slow
+def test_many_rows_have_the_same_changelog_records_as_few() -> None:
+    form = ChangelogFormat(aggregator())
+    keys, values = form.encoded(pl.concat([state()] * 2500, rechunk=True))
+    assert list(zip(keys.to_list(), values.to_list(), strict=True)) == list(form.rows(state())) * 2500
 
 
 def test_changelog_records_have_their_known_bytes() -> None:
