@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections import Counter
 from collections.abc import Callable
 from datetime import UTC, datetime
@@ -13,8 +14,6 @@ import msgspec
 from bench.views.events import BEGIN_MS
 from moldau.core.protocol.batch import Record, build_batch
 
-BLOCK_RECORDS = 30_000  # The input repeats a block of this many records.
-_REGIONS = 50
 _RARELY = 1_000
 
 
@@ -27,7 +26,10 @@ class Shape(NamedTuple):
     batch_records: int = 5_000
     compression: str = "none"
     is_traced: bool = False
+    uses_dumps: bool = False  # `json.dumps(default=str)` writes spaces, also between a date and its time.
     region: str = "region"
+    regions: int = 50
+    block_records: int = 30_000  # The input repeats a block of this many records.
     rare_values: tuple[bytes | None, ...] = ()  # These replace the first values of every thousand.
     target: float | None = None
 
@@ -40,10 +42,16 @@ SHAPES = {
     "Avro": Shape(form="avro", target=0.8),
     "Protobuf": Shape(form="protobuf", target=0.5),
     "Decimal and datetime": Shape("exact", target=0.5),
+    "Decimal and datetime from json.dumps": Shape("exact", uses_dumps=True, target=0.5),
     "no class": Shape("dict", target=0.5),
+    "model without validators": Shape("model", target=0.5),
+    "200,000 keys": Shape(regions=200_000, block_records=700_000, target=0.25),
+    "lambda in filter": Shape("lambda", target=0.3),
 }
 OTHER_SHAPES = {
     "dataclass": Shape("dataclass"),
+    "model with a validator": Shape("validated"),
+    "model with Decimal and datetime": Shape("exact model"),
     "nested class and Literal": Shape("nested"),
     "null and missing fields": Shape("optional"),
     "escapes and non-ASCII text": Shape(region='"région"'),
@@ -70,6 +78,7 @@ class WrittenPayment(msgspec.Struct):
 class Block(NamedTuple):
     """The batches of one block, and the count and the sum of each region's paid amounts."""
 
+    records: int
     batches: list[bytes]
     counts: Counter[str]
     totals: Counter[str]
@@ -79,6 +88,7 @@ class Block(NamedTuple):
         return [
             {"region": region, "n": count * repeats, "total": float(self.totals[region] * repeats)}
             for region, count in self.counts.items()
+            if count
         ]
 
 
@@ -87,8 +97,8 @@ def block_of(shape: Shape, encode: Callable[[WrittenPayment], bytes]) -> Block:
     counts: Counter[str] = Counter()
     totals: Counter[str] = Counter()
     records = []
-    for number in range(BLOCK_RECORDS):
-        region = f"{shape.region}-{chance.randrange(_REGIONS)}"
+    for number in range(shape.block_records):
+        region = f"{shape.region}-{chance.randrange(shape.regions)}"
         status = "paid" if chance.random() < 0.8 else "open"
         cents = chance.randrange(10_000)
         if number % _RARELY < len(shape.rare_values):
@@ -107,7 +117,7 @@ def block_of(shape: Shape, encode: Callable[[WrittenPayment], bytes]) -> Block:
         build_batch(records[start : start + shape.batch_records], compression=shape.compression)
         for start in range(0, len(records), shape.batch_records)
     ]
-    return Block(batches, counts, totals)
+    return Block(len(records), batches, counts, totals)
 
 
 def as_json(shape: Shape, payment: WrittenPayment) -> bytes:
@@ -118,4 +128,4 @@ def as_json(shape: Shape, payment: WrittenPayment) -> bytes:
         del row["id"]
     elif shape.value == "optional" and payment.cents % 3 == 1:
         row["price"] = None
-    return msgspec.json.encode(row)
+    return json.dumps(row, default=str).encode() if shape.uses_dumps else msgspec.json.encode(row)

@@ -9,6 +9,7 @@ from decimal import Decimal
 from typing import Literal
 
 import msgspec
+import pydantic
 
 from moldau.streams import App, col, count, sum
 
@@ -29,6 +30,28 @@ class PaymentData:
 
 
 class ExactPayment(msgspec.Struct):
+    id: int
+    region: str
+    status: str
+    price: Decimal
+    paid: datetime
+
+
+class PaymentModel(pydantic.BaseModel):
+    id: int
+    region: str
+    status: str
+    cents: int
+
+
+class ValidatedPayment(PaymentModel):
+    @pydantic.field_validator("status")
+    @classmethod
+    def in_lower_case(cls, status: str) -> str:
+        return status.lower()
+
+
+class ExactPaymentModel(pydantic.BaseModel):
     id: int
     region: str
     status: str
@@ -60,6 +83,10 @@ class OptionalPayment(msgspec.Struct):
 _VALUES = {
     "struct": (Payment, "cents"),
     "tolerant": (Payment, "cents"),
+    "lambda": (Payment, "cents"),
+    "model": (PaymentModel, "cents"),
+    "validated": (ValidatedPayment, "cents"),
+    "exact model": (ExactPaymentModel, "price"),
     "dataclass": (PaymentData, "cents"),
     "exact": (ExactPayment, "price"),
     "nested": (NestedPayment, "amount.cents"),
@@ -82,7 +109,7 @@ def main(bootstrap: str, registry_url: str, topic: str, value: str, form: str) -
     else:
         kind, amount = _VALUES[value]
         payments = app.stream(topic, value=kind, format=form, errors="skip" if value == "tolerant" else "stop")
-        paid = payments.filter(col("status") == "paid")
+        paid = payments.filter((lambda row: row.status == "paid") if value == "lambda" else col("status") == "paid")
         paid.group_by("region").aggregate("sums", n=count(), total=sum(amount)).to(f"{topic}_sums")
     app.run(http="")
 

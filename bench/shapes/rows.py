@@ -18,7 +18,6 @@ from bench.figures import Better, Figure
 from bench.live.running import new_broker
 from bench.rows import Measured, Scale
 from bench.shapes.inputs import (
-    BLOCK_RECORDS,
     OTHER_SHAPES,
     PLAIN,
     SHAPES,
@@ -74,7 +73,7 @@ class InputShapes:
             self._jobs = {"moldau": others, "peer": [plain]}
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
-        drained = [job.drain(scale.bulk_bytes // 700 // BLOCK_RECORDS) for job in self._jobs[side.name]]
+        drained = [job.drain(scale.bulk_bytes // 700) for job in self._jobs[side.name]]
         rates = [rate for rate, _ in drained]
         if side.name == "peer":
             rates *= len(self.figures)
@@ -96,12 +95,15 @@ class Job(RunningView):
     block: Block
     sent_blocks: int = 0
 
-    def drain(self, blocks: int) -> tuple[float, Usage]:
-        """Give the program a backlog of at most this many blocks. Return its records per CPU second, and its usage."""
-        blocks = min(blocks, _BATCHES_MAX // len(self.block.batches))
+    def drain(self, records: int) -> tuple[float, Usage]:
+        """Give the program a backlog of the whole blocks that fit into `records`, but at least one.
+
+        Return its records per CPU second, and its usage.
+        """
+        blocks = max(1, min(records // self.block.records, _BATCHES_MAX // len(self.block.batches)))
         self.sent_blocks += blocks
         batches = [(self.topic, batch) for batch in self.block.batches] * blocks
-        phase = Phase(blocks * BLOCK_RECORDS, batches, self.block.result(self.sent_blocks))
+        phase = Phase(blocks * self.block.records, batches, self.block.result(self.sent_blocks))
         used = self.catch_up(phase)
         return phase.changes / used.cpu_seconds, used
 
