@@ -156,13 +156,17 @@ def number_rows(keys: Any, multiplier: Any, bits: int, slots: Any, firsts: Any, 
 
     `keys` has one row per key column. `slots` is a zeroed table of size `2**bits`, larger than the number of rows.
     """
-    count = 0
-    for row in range(keys.shape[1]):
+    rows = keys.shape[1]
+    for row in range(rows):
         hashed = np.uint64(0)
         for column in range(len(keys)):
             hashed = (hashed ^ np.uint64(keys[column, row])) * multiplier
             hashed ^= hashed >> np.uint64(32)
-        slot = np.int64(hashed * multiplier >> np.uint64(64 - bits))
+        numbers[row] = hashed * multiplier >> np.uint64(64 - bits)
+    count = 0
+    for row in range(rows):
+        prefetch(slots, numbers[min(row + _AHEAD_PIECES, rows - 1)])  # A table of many keys does not fit the cache.
+        slot = numbers[row]
         while slots[slot]:
             first = firsts[slots[slot] - 1]
             column = 0
