@@ -113,12 +113,15 @@ class ChangelogFormat:
 
     def encoded(self, state: pl.DataFrame) -> tuple[ByteStrings, ByteStrings]:
         """Return the changelog keys and the values of `state`. Many rows are encoded without a Python call for each."""
-        keys = values = None
-        if state.height >= _COLUMNAR_ROWS and load_kernels() is not None:
-            *group, window = map(state.get_column, self._aggregator.keys)
-            keys = msgpack_rows([window, *group])
+        values = None
+        if _is_large(state):
             values = msgpack_rows(self._order.to_stored(state.get_columns()[self._groups + 1 :], nulls(state.height)))
-        return keys or list(self.closed(state)), values or list(self.values(state))
+        return self.encoded_keys(state), values or list(self.values(state))
+
+    def encoded_keys(self, state: pl.DataFrame) -> ByteStrings:
+        """Return the changelog key of each row in `state`."""
+        *group, window = map(state.get_column, self._aggregator.keys)
+        return (msgpack_rows([window, *group]) if _is_large(state) else None) or list(self.closed(state))
 
     def values(self, state: pl.DataFrame) -> Iterator[bytes]:
         columns = [column.to_list() for column in state.get_columns()[self._groups + 1 :]]
@@ -143,6 +146,11 @@ class ChangelogFormat:
         keys = {name: self._aggregator.schema[name] for name in self._aggregator.keys}
         rows = self.decode_rows((key, value) for key, value in changes if value is not None)
         return rows, pl.DataFrame(gone, schema=keys, orient="row")
+
+
+def _is_large(state: pl.DataFrame) -> bool:
+    """Return whether rows are encoded faster by column."""
+    return state.height >= _COLUMNAR_ROWS and load_kernels() is not None
 
 
 def _parts_decoder(

@@ -61,7 +61,7 @@ class TableChangelog:
         self.offset = offset + 1
 
     def delete(self, rows: pl.DataFrame) -> None:
-        self._write(list(self._format.closed(rows)), [None] * rows.height, None)
+        self._write(self._format.encoded_keys(rows), [None] * rows.height, None)
 
     def save_closing(self, window: int, closing: ClosedWindow | None) -> None:
         key, value = closing_record(window, closing)

@@ -248,8 +248,8 @@ class TableWindows:
         """Whether any pane (a time slice of the windows) is no longer needed and is waiting to be deleted."""
         return bool(self._store.retired)
 
-    def delete_retired(self, most_rows: int) -> int:  # noqa: ARG002 - a page is small enough
-        """Write tombstones for the next page of a pane (a time slice) that no window needs any more.
+    def delete_retired(self, most_rows: int) -> int:
+        """Write tombstones for some small panes (time slices) that no window needs any more, or for a page of one.
 
         Return the work done in rows, or 0 if there is nothing left to delete.
 
@@ -257,6 +257,12 @@ class TableWindows:
         """
         if (pane := next(iter(self._store.retired), None)) is None:
             return 0
+        if self._deleting is None and (small := self._small_retired(most_rows)):
+            rows = pl.concat(map(self._store.window, small))
+            self._log.delete(rows)
+            for pane in small:
+                self._store.remove(pane)
+            return max(rows.height, 1)
         if self._deleting is None:
             self._deleting = self._store.pane_pages(pane)
         for rows in self._deleting:
@@ -265,6 +271,16 @@ class TableWindows:
         self._store.remove(pane)
         self._deleting = None
         return 1
+
+    def _small_retired(self, most_rows: int) -> list[int]:
+        """Return the first retired panes that are in memory, and have at most `most_rows` rows together."""
+        panes = []
+        for pane in self._store.retired:
+            most_rows -= self._store.memory_rows(pane)
+            if most_rows < 0 or self._store.is_spilled(pane):
+                break
+            panes.append(pane)
+        return panes
 
 
 def _row_counts(rows: pl.DataFrame) -> dict[int, int]:
