@@ -222,7 +222,11 @@ class KeyedStore:
             self.restore(())
         for frame in saved.frames:
             for rows in frame.iter_slices(SNAPSHOT_ROWS):
-                self.restore(zip(rows["key"].to_list(), rows["value"].to_list(), strict=True))
+                if isinstance(self._map, PackedMap) and rows.height >= COLUMN_MIN:
+                    self._map.restore_columns(spans_of(rows["key"]), spans_of(rows["value"]))
+                else:
+                    self._map.restore(zip(rows["key"].to_list(), rows["value"].to_list(), strict=True))
+        self._is_plain = self._map.get(_MARKER) is None
 
     def snapshot(self, offset: int, shape: str, times: bytes = b"") -> PendingSnapshot:
         """Return a snapshot as of the last commit. `times` is opaque data that is saved and loaded with it."""

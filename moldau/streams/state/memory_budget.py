@@ -1,4 +1,7 @@
-"""Enforces the memory budget that all stores of a process share, by spilling the largest ones to RocksDB.
+"""Enforces the memory budget that all stores of a process share, by moving state to disk.
+
+Packed stores first move their values to files, because such a value is read several times faster than one in RocksDB.
+If that does not free enough memory, the largest stores spill to RocksDB.
 
 Stores spill only between transactions and while they are restored, so the disk never holds uncommitted state. Part of
 the budget is reserved for the changes of one transaction and for RocksDB.
@@ -20,6 +23,7 @@ from typing import Protocol
 from moldau.streams.errors import SpillCorrupt, SpillFailed
 from moldau.streams.state import state_dir
 from moldau.streams.state.disk_store import DiskStore
+from moldau.streams.state.value_file import ValueFile
 
 logger = logging.getLogger("moldau.streams")
 
@@ -27,6 +31,7 @@ MEMORY_BYTES = 1 << 30
 _RESERVED_BYTES = 128 << 20
 _BUFFER_SHARE = 32  # The write buffers of all stores take at most this fraction of the budget.
 _WAITING_SHARE = 32  # The same for the data that only waits for revisions. Memory holds it in several times its size.
+_SLACK_SHARE = 16  # Moving values frees this fraction of the room too, so that it is not repeated after each commit.
 _TRANSACTION_BYTES = 128 << 20  # the memory that the changes of one commit interval may need
 
 
@@ -42,6 +47,17 @@ class Spillable(Protocol):
 
     def spill(self) -> None:
         """Move the store's contents to disk, unless it has uncommitted changes."""
+
+
+class Movable(Spillable, Protocol):
+    """A store that can keep its keys in memory and its values in a `ValueFile`."""
+
+    @property
+    def hits_per_byte(self) -> float:
+        """How often the store was read, in relation to its size in memory and in its file."""
+
+    def move_values(self, size: int) -> None:
+        """Try to free `size` bytes by moving values to the store's file, unless it has uncommitted changes."""
 
 
 class MemoryBudget:
@@ -60,9 +76,13 @@ class MemoryBudget:
         self._measured_bytes = 0  # the sum of these sizes
         self._changed: dict[Spillable, None] = {}  # the stores that have changed since the last commit
         self._disks: dict[Spillable, DiskStore] = {}
+        self._movable: dict[Spillable, Movable] = {}
+        # These references delay the deletion of a removed store's file until `enforce`, because it can be slow.
+        self._files: dict[Spillable, ValueFile] = {}
         self._waiting: dict[Spillable, int] = {}  # the bytes from `add_waiting`, since each store's last spill
         self._standbys: set[Spillable] = set()
         self._was_exceeded = False
+        self._has_spilled = False  # whether the budget was ever exceeded even after moving values
         self.is_tight = limit_bytes < _TRANSACTION_BYTES  # whether a large transaction could exceed the budget
         self._failure: Exception | None = None
         self._remove: weakref.finalize | None = None  # type: ignore[type-arg]
@@ -80,6 +100,10 @@ class MemoryBudget:
     def add(self, store: Spillable) -> None:
         self._stores[store] = 0
         self.changed(store)
+
+    def add_movable(self, store: Movable) -> None:
+        self._movable[store] = store
+        self.add(store)
 
     def changed(self, store: Spillable) -> None:
         """Note that a store's size has changed, or that it has changes for the next commit."""
@@ -103,6 +127,7 @@ class MemoryBudget:
         self._measured_bytes -= self._stores.pop(store, 0)
         self._changed.pop(store, None)
         self._standbys.discard(store)
+        self._movable.pop(store, None)
         self._waiting.pop(store, None)
 
     def committed(self) -> None:
@@ -127,32 +152,48 @@ class MemoryBudget:
             raise self._failure
 
     def enforce(self) -> None:
-        """Delete the files of removed stores, and spill the largest stores until the rest fit into the budget.
+        """Delete the files of removed stores, and move state to disk until the rest fits into the budget.
 
         This may raise SpillFailed, SpillCorrupt or MissingExtra.
         """
         for gone in [store for store in self._disks if store not in self._stores]:
             self._disks.pop(gone).close()
+        for gone in [store for store in self._files if store not in self._stores]:
+            del self._files[gone]
         while sum(self._waiting.values()) > self.limit_bytes // _WAITING_SHARE:
             self._spill(max(self._waiting, key=self._waiting.__getitem__))
-        used = self.used_bytes
-        self.is_tight = self._was_exceeded or used + _TRANSACTION_BYTES > self.limit_bytes
-        if used > self._room:
+        if self.used_bytes > self._room:
             if not self._was_exceeded:
                 logger.info("state exceeds moldau.state.memory.bytes (%d)", self.limit_bytes)
             self._was_exceeded = True
+            self._move_values()
+        used = self._measured_bytes
+        self.is_tight = self._has_spilled or used + _TRANSACTION_BYTES > self.limit_bytes
+        if used > self._room:
+            self._has_spilled = True
             for store in sorted(self._stores, key=lambda store: (store not in self._standbys, -store.memory_bytes)):
                 self._spill(store)
                 if self._measured_bytes <= self._room:
                     return
 
+    def _move_values(self) -> None:
+        """Move values to files until the stores fit into the budget. Begin with the stores that are read least."""
+        wanted_bytes = self._room - self._room // _SLACK_SHARE
+        stores = sorted(self._movable.values(), key=lambda store: (store not in self._standbys, store.hits_per_byte))
+        for store in stores:
+            store.move_values(self._measured_bytes - wanted_bytes)
+            self._measure([store])
+            if self._measured_bytes <= self._room:
+                return
+
     def _spill(self, store: Spillable) -> None:
         store.spill()
+        self._files.pop(store, None)
         self._waiting.pop(store, None)
         self._measure([store])
 
-    def open_disk(self, store: Spillable, copied: str = "") -> DiskStore:
-        """Create the on-disk database of a store. It starts empty, or from the snapshot directory `copied`."""
+    def _own_directory(self) -> str:
+        """Return this budget's subdirectory, which the first call creates."""
         if not self._own:
             try:
                 self._own, lock = state_dir.claim_spill_directory(self._directory or tempfile.gettempdir())
@@ -160,7 +201,16 @@ class MemoryBudget:
                 raise self._failed(error) from error
             self._remove = weakref.finalize(self, _remove, self._own, lock)
             logger.info("spilling state to %s", self._own)
-        path = os.path.join(self._own, str(next(self._numbers)))
+        return self._own
+
+    def open_value_file(self, store: Movable) -> ValueFile:
+        """Create an empty file for the values of a store."""
+        self._files[store] = ValueFile(self._own_directory(), self._failed)
+        return self._files[store]
+
+    def open_disk(self, store: Spillable, copied: str = "") -> DiskStore:
+        """Create the on-disk database of a store. It starts empty, or from the snapshot directory `copied`."""
+        path = os.path.join(self._own_directory(), str(next(self._numbers)))
         try:
             self._disks[store] = DiskStore(path, self._failed, copied)
         except SpillFailed as error:

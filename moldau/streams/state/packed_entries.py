@@ -12,36 +12,45 @@ Entries are only appended. A new value of a key is a new entry, and `compact` re
 
 A used slot is negative. Its low bits are an entry's number, and the other bits come from the key's hash. A free slot is
 0. The slot of a key that `compact` has removed is 1, so that lookups continue after it.
+
+`move_values` replaces values with pointers into a `ValueFile`. The positions in that file ascend with the entries.
 """
 
 from __future__ import annotations
 
 from array import array
+from bisect import bisect_left
 from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 
-from moldau.streams.columnar.binary import Flags, zipped
+from moldau.streams.columnar.binary import Flags, fixed_size, replaced, zipped
 from moldau.streams.columnar.hashes import hashes_of
 from moldau.streams.columnar.kernel_loading import load_kernels
 from moldau.streams.columnar.records import Numbers, ValueSpans
 from moldau.streams.state.growing_array import resized
+from moldau.streams.state.value_file import VALUE_BYTES_MAX, ValueFile
 
 DELETED = 1  # The entry marks its key as deleted.
 REPLACED = 2  # A later entry has the same key.
 _REPEATED = 4  # An earlier entry has the same key.
+_IN_FILE = 8  # The entry has a pointer in place of its value.
 _USED = -1 << 31  # the sign of a used slot
 
 _LOAD_MAX = 0.65  # the share of the slots that may be occupied
 _NARROW_BYTES_MAX = (1 << 31) - 1  # More data needs bounds of 64 bits.
 _MOVED_ENTRIES = 1 << 14
 _MOVED_BYTES = 2 << 20
+_DISCARD_STEP = 1 << 18
 _KERNEL_SLOTS = 2048  # Fewer slots than this are not worth loading the compiled code.
 _SPARE_BYTES = 1 << 16  # A small array grows by a quarter, up to this many bytes, because each resize copies it.
 _KEPT_BYTES = 2 << 20
 _ENTRY_BYTES = 9  # two bounds and the flags
+_POINTER_BYTES = 8
+_FILE_FACTOR_MAX = 3  # The file is rewritten once it has this many times the size of the values that are still needed.
+_FILED_BYTES_MIN = 64  # A shorter value saves too little memory to be worth a read of the file.
 
 
 class PackedEntries:
@@ -58,6 +67,8 @@ class PackedEntries:
         self._occupied = 0  # the number of slots that are not free
         self._history = array("q")  # for each of the last entries, the entry that it has replaced, or 0
         self.garbage_bytes = 0  # the memory of the deletions and the replaced entries since the last `compact`
+        self.file: ValueFile | None = None  # must be set before `move_values`
+        self._unmoved = 1  # the first entry that `move_values` has not seen
         self._renew_views()
 
     def _renew_views(self) -> None:
@@ -71,12 +82,25 @@ class PackedEntries:
     def memory_bytes(self) -> int:
         return self.data.nbytes + self.bounds.nbytes + self.flags.nbytes + self._slots.nbytes if self.count > 1 else 0
 
+    @property
+    def total_bytes(self) -> int:
+        """The size of the keys and values, including those in the file."""
+        return self.size + (0 if self.file is None else self.file.size - self.file.garbage_bytes)
+
+    @property
+    def unmoved_bytes(self) -> int:
+        """The size of the keys and values that `move_values` has not seen."""
+        return self.size - self._bounds_view[2 * self._unmoved]
+
     def item(self, entry: int) -> tuple[bytes, bytes]:
         """Return the key and the value of an entry that is not a deletion."""
         bounds = self._bounds_view
         data = self._data_view
         middle = bounds[2 * entry + 1]
-        return data[bounds[2 * entry] : middle].tobytes(), data[middle : bounds[2 * entry + 2]].tobytes()
+        value = data[middle : bounds[2 * entry + 2]].tobytes()
+        if self.file is not None and self._flags_view[entry] & _IN_FILE:
+            value = self.file.read(int.from_bytes(value, "little"))
+        return data[bounds[2 * entry] : middle].tobytes(), value
 
     def find(self, key: bytes) -> tuple[int, int]:
         """Return the slot of a key and its latest entry. For an absent key, return a free slot and 0."""
@@ -94,6 +118,8 @@ class PackedEntries:
 
     def value(self, entry: int) -> bytes | None:
         value = self._data_view[self._bounds_view[2 * entry + 1] : self._bounds_view[2 * entry + 2]].tobytes()
+        if self.file is not None and self._flags_view[entry] & _IN_FILE:
+            return self.file.read(int.from_bytes(value, "little"))
         return value if value or not self._flags_view[entry] & DELETED else None
 
     def version_before(self, entry: int, stop: int) -> int:
@@ -130,7 +156,13 @@ class PackedEntries:
     def values(self, entries: Numbers) -> ValueSpans:
         """Return the values of entries. The result is valid only until the next change."""
         data, begins, sizes = self._spans(2 * entries + 1, 1)
-        return ValueSpans(data, begins, sizes - (self.flags.take(entries) & DELETED))
+        flags = self.flags.take(entries)
+        values = ValueSpans(data, begins, sizes - (flags & DELETED))
+        if self.file is None or not len(filed := np.flatnonzero(flags & _IN_FILE)):
+            return values
+        data, ends = values.concatenated()
+        copied = ValueSpans(data, ends[:-1], values.sizes)
+        return replaced(copied, filed, self.file.read_many(_pointers(copied.taken(filed))))
 
     def _spans(self, places: Numbers, lengths: Numbers | int) -> ValueSpans:
         """Return the data between the bounds at `places` and those at `places + lengths`."""
@@ -190,10 +222,10 @@ class PackedEntries:
         is_deleted = values.sizes < 0
         is_repeated = previous != 0
         self.flags[first : self.count] = is_deleted * np.uint8(DELETED) | is_repeated * np.uint8(_REPEATED)
-        replaced = previous.compress(is_repeated)
-        self.flags[replaced] |= REPLACED
-        self._occupied += len(previous) - len(replaced)
-        garbage = np.append(replaced, first + np.flatnonzero(is_deleted))
+        outdated = previous.compress(is_repeated)
+        self.flags[outdated] |= REPLACED
+        self._occupied += len(previous) - len(outdated)
+        garbage = np.append(outdated, first + np.flatnonzero(is_deleted))
         self.garbage_bytes += int(self._spans(2 * garbage, 2).sizes.sum()) + len(garbage) * _ENTRY_BYTES
 
     def _grow(self, count: int, size: int) -> tuple[int, int]:
@@ -242,7 +274,11 @@ class PackedEntries:
         """
         self.forget_history(self.count)
         is_kept = self.latest_before(self.count, with_deletions=keeps_deletions)
-        step = 1 + min(_MOVED_ENTRIES, _MOVED_BYTES * self.count // (self.size + 1))
+        step = self._step(self.count, self.size)
+        if self.file is not None:
+            for entries in marked_entries(~is_kept & (self.flags[: self.count] & _IN_FILE != 0), _DISCARD_STEP):
+                self.file.discard(_pointers(self._spans(2 * entries + 1, 1)))
+        self._unmoved = 1 + int(np.count_nonzero(is_kept[: self._unmoved]))
         self.count = 1
         self.size = 0
         for start in range(1, len(is_kept), step):
@@ -269,9 +305,70 @@ class PackedEntries:
         zipped(runs, target=data)
         count = self.count + len(kept)
         self.bounds[2 * self.count + 1 : 2 * count + 1] = self.size + sizes.cumsum(dtype=sizes.dtype)
-        self.flags[self.count : count] = self.flags[start:].take(kept) & DELETED
+        self.flags[self.count : count] = self.flags[start:].take(kept) & (DELETED | _IN_FILE)
         self.count = count
         self.size += len(data)
+
+    @staticmethod
+    def _step(count: int, size: int) -> int:
+        """Return how many entries to copy at once, if `count` entries have `size` bytes."""
+        return 1 + min(_MOVED_ENTRIES, _MOVED_BYTES * count // (size + 1))
+
+    def move_values(self, size: int) -> None:
+        """Move the oldest values in memory to the file, except for short ones. Entries keep their numbers.
+
+        The affected entries have about `size` bytes, or all of `unmoved_bytes` if that is less.
+        """
+        file = self.file
+        assert file is not None
+        if file.size > _FILE_FACTOR_MAX * (file.size - file.garbage_bytes):
+            step = self._step(self._unmoved, file.size - file.garbage_bytes)
+            file.rewrite(lambda: self._append_again(file, step))
+        step = self._step(self.count - self._unmoved, self.unmoved_bytes)
+        begin = self.size - self.unmoved_bytes
+        stop = bisect_left(self._bounds_view[::2], begin + size, self._unmoved, self.count)
+        parts = [range(start, min(start + step, stop)) for start in range(self._unmoved, stop, step)]
+        # Write all values before any entry changes, so that a full disk leaves the entries intact.
+        pointers = []
+        for part in parts:
+            values = self._spans(2 * np.arange(part.start, part.stop) + 1, 1)
+            pointers.append(file.append(values.taken(np.flatnonzero(_are_filed(values.sizes)))))
+        rest = self.data[self.bounds[2 * stop] : self.size]
+        self.size = begin
+        for part, added in zip(parts, pointers, strict=True):
+            self._put_pointers(np.arange(part.start, part.stop), added)
+        self.data.data[self.size : self.size + len(rest)] = rest.data  # A memoryview needs no temporary copy for this.
+        self.bounds[2 * stop : 2 * self.count + 1] -= self.bounds[2 * stop] - self.size
+        self.size += len(rest)
+        self._unmoved = stop
+        self.data = resized(self.data, _trimmed(len(self.data), self.size, 1))
+        self._renew_views()
+
+    def _put_pointers(self, entries: Numbers, pointers: Numbers) -> None:
+        """Copy consecutive entries to the end of the used data, with `pointers` in place of their long values.
+
+        The bound after the last entry is not changed, because the next call needs it.
+        """
+        keys = self.keys(entries)
+        values = self._spans(2 * entries + 1, 1)
+        is_filed = _are_filed(values.sizes)
+        cells = np.zeros(len(entries), "<i8")
+        cells[is_filed] = pointers
+        short_values = values._replace(sizes=values.sizes * ~is_filed)
+        data, begins, _ = zipped(keys, short_values, fixed_size(cells)._replace(sizes=is_filed * _POINTER_BYTES))
+        self.data[self.size : self.size + len(data)] = data
+        self.bounds[2 * entries] = self.size + begins
+        self.bounds[2 * entries + 1] = self.size + begins + keys.sizes
+        self.flags[entries[is_filed]] |= _IN_FILE
+        self.size += len(data)
+
+    def _append_again(self, file: ValueFile, step: int) -> None:
+        """Append the values that are in the file to it again, in order, and update their pointers."""
+        for entries in filter(len, marked_entries(self.flags[: self.count] & _IN_FILE != 0, step)):
+            cells = self._spans(2 * entries + 1, 1)
+            pointers = file.append(file.read_many(_pointers(cells))).astype("<i8")
+            places = cells.begins[:, None] + np.arange(_POINTER_BYTES)
+            self.data[places.ravel()] = pointers.view(np.uint8)
 
     def _renumber_slots(self, is_kept: Flags) -> None:
         """Give the slots of the kept entries their new numbers, and mark the other used slots as removed."""
@@ -289,6 +386,16 @@ def marked_entries(is_marked: Flags, step: int) -> Iterator[Numbers]:
     """Yield the numbers of the marked entries in pieces, because a single array would raise the peak memory."""
     for start in range(0, len(is_marked), step):
         yield start + np.flatnonzero(is_marked[start : start + step])
+
+
+def _are_filed(sizes: Numbers) -> Flags:
+    """Return for each size whether `move_values` moves a value of that size."""
+    return (sizes >= _FILED_BYTES_MIN) & (sizes <= VALUE_BYTES_MAX)
+
+
+def _pointers(cells: ValueSpans) -> Numbers:
+    """Decode the pointers that entries have in place of their values."""
+    return cells.concatenated()[0].view("<i8")
 
 
 def _place_slots(slots: npt.NDArray[np.int32], hashes: Numbers, added: Numbers) -> None:

@@ -4,6 +4,9 @@ A buffer of single writes hides the packed entries, which hide the entries on di
 the committed entries come first, followed by the changes of the open transaction.
 
 The writing thread packs the buffer before it works on columns or ranges. Other threads never pack it.
+
+If memory runs short, the values of the packed entries first move to a `ValueFile`. The entries spill to RocksDB only
+if their keys do not fit either.
 """
 
 from __future__ import annotations
@@ -35,6 +38,10 @@ _FIRST_PAGE_KEYS = 8
 _PAGE_KEYS = 256
 _SKIPS_MAX = 1024
 _FRAME_BYTES = 1 << 20
+MOVED_BYTES_MIN = 1 << 18  # Less data than this is not worth moving to the value file.
+# A spill sorts at most this many entries or bytes at once, because sorting takes memory beyond the budget.
+_SORTED_ENTRIES = 1 << 19
+_SORTED_BYTES = 32 << 20
 
 
 class PackedMap:
@@ -46,10 +53,11 @@ class PackedMap:
         self._disk: DiskStore | None = None
         self._clear()
         if budget is not None:
-            budget.add(self)
+            budget.add_movable(self)
 
     def _clear(self) -> None:
         self._table = PackedEntries()
+        self._hits = 0  # the number of lookups that have found a packed entry
         self._read: Writes = {}  # the latest results of `get`, so that `put` need not look them up again
         self._order: PackedOrder | None = None  # built by the writing thread's first scan
         # Maps the start of a range to a later key. All disk entries between the two are hidden by packed entries.
@@ -74,12 +82,17 @@ class PackedMap:
     def memory_bytes(self) -> int:
         return self._table.memory_bytes + self._buffer.memory_bytes + (self._order.memory_bytes if self._order else 0)
 
+    @property
+    def hits_per_byte(self) -> float:
+        return self._hits / (self._table.total_bytes + 1)
+
     def get(self, key: bytes) -> bytes | None:
         if key in (latest := self._buffer.latest):
             return latest[key]
         if key in (read := self._read):
             return read[key]
         entry = self._table.find(key)[1]
+        self._hits += entry > 0
         value = self._table.value(entry) if entry or self._disk is None else self._disk.get(key)
         if len(read) >= COLUMN_MIN:
             read.clear()
@@ -94,6 +107,7 @@ class PackedMap:
     def get_column(self, keys: ValueSpans) -> ValueSpans:
         self._pack()
         entries = self._table.find_many(keys)
+        self._hits += int(np.count_nonzero(entries))
         data, ends = (stored := self._table.values(entries)).concatenated()
         values = ValueSpans(data, ends[:-1], stored.sizes)
         if self._disk is None:
@@ -280,6 +294,15 @@ class PackedMap:
         """Apply committed changes, and spill if the budget is exceeded."""
         latest = {key: value for key, value in records if key is not None}
         self.put_many(list(latest), list(latest.values()))
+        self._restored()
+
+    def restore_columns(self, keys: ValueSpans, values: ValueSpans) -> None:
+        """Do the same as `restore` for distinct keys."""
+        self.put_column(keys, values)
+        self._restored()
+
+    def _restored(self) -> None:
+        """Commit what a restore has written, and spill if the budget is exceeded."""
         self._pack()
         self._taken = self._table.count
         self.committed()
@@ -293,14 +316,36 @@ class PackedMap:
             self._disk = self._budget.open_disk(self, copied)
         return self._disk
 
+    def move_values(self, size: int) -> None:
+        """Free `size` bytes, or as many as possible, by moving the oldest values to a file.
+
+        Do nothing if there are uncommitted changes, or if the entries have spilled before.
+        """
+        table = self._table
+        if self._disk is not None or table.unmoved_bytes < MOVED_BYTES_MIN:
+            return
+        self._pack()
+        if self._committed == table.count:
+            assert self._budget is not None
+            wanted_bytes = table.size - size
+            with self.lock:
+                table.file = table.file or self._budget.open_value_file(self)
+                while table.unmoved_bytes and table.size > wanted_bytes:
+                    table.move_values(2 * size)  # The keys stay, and so do short values.
+
     def spill(self) -> None:
         self._pack()
         table = self._table
         if 1 < self._committed == table.count:
-            entries = table.latest(1)
-            entries = entries[table.keys(entries).to_column().arg_sort().to_numpy()]
-            frames = self._frames(table, np.array_split(entries, 1 + len(entries) // _frame_entries(table)))
-            self.open_disk().write(row for frame in frames for row in frame.iter_rows())
+            is_latest = table.latest_before(table.count, with_deletions=True)
+            step = min(_SORTED_ENTRIES, _entries_within(table, _SORTED_BYTES))
+            for entries in filter(len, marked_entries(is_latest, step)):
+                keys = table.keys(entries)
+                values = table.values(entries)
+                order = keys.to_column().arg_sort().to_numpy().astype(np.int64)
+                parts = np.array_split(order, 1 + len(order) // _entries_within(table, _FRAME_BYTES))
+                frames = (_frame(keys.taken(part), values.taken(part)) for part in parts)
+                self.open_disk().write(row for frame in frames for row in frame.iter_rows())
             with self.lock:
                 self._clear()
 
@@ -312,14 +357,15 @@ class PackedMap:
         table = self._table
         # Without a disk store, a deletion hides nothing, and its key may hold data that was to be erased.
         is_latest = table.latest_before(self._committed, with_deletions=self._disk is not None)
-        self._snapshots.add(frames := lambda: self._frames(table, marked_entries(is_latest, _frame_entries(table))))
+        step = _entries_within(table, _FRAME_BYTES)
+        self._snapshots.add(frames := lambda: self._frames(table, marked_entries(is_latest, step)))
         return frames, self._disk
 
     def _frames(self, table: PackedEntries, parts: Iterable[Numbers]) -> Iterator[pl.DataFrame]:
         """Yield a key-value frame for each non-empty array of entries. Any thread may call this."""
         for part in filter(len, parts):
             with self.lock:
-                frame = pl.DataFrame({"key": table.keys(part).to_column(), "value": table.values(part).to_column()})
+                frame = _frame(table.keys(part), table.values(part))
             yield frame
 
     def close(self) -> None:
@@ -330,6 +376,10 @@ class PackedMap:
             self._clear()
 
 
-def _frame_entries(table: PackedEntries) -> int:
-    """Return how many entries of average size fill a frame."""
-    return 1 + _FRAME_BYTES * table.count // (table.size + 1)
+def _frame(keys: ValueSpans, values: ValueSpans) -> pl.DataFrame:
+    return pl.DataFrame({"key": keys.to_column(), "value": values.to_column()})
+
+
+def _entries_within(table: PackedEntries, size: int) -> int:
+    """Return how many entries of average size fill `size` bytes."""
+    return 1 + size * table.count // (table.total_bytes + 1)

@@ -20,8 +20,8 @@ import polars as pl
 
 from moldau.streams.columnar.binary import Flags, binary, fixed_size, numbered, spans_of, taken, unpack
 from moldau.streams.columnar.frames import take_columns
-from moldau.streams.columnar.kernel_loading import load_kernels
 from moldau.streams.columnar.records import Numbers, ValueSpans
+from moldau.streams.state.checksums import checksums_of
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.row_pages import EMPTY_PAGE, edited_page, edited_pages, has_row, page_length, page_rows
 
@@ -220,11 +220,7 @@ def page_owner(name: bytes) -> bytes:
 
 def _hashes(rows: pl.Series) -> Numbers:
     """Return the CRC-32 of each row."""
-    if len(rows) < FEW_ROWS or (kernels := load_kernels("state_kernels")) is None:
-        return np.fromiter(map(crc32, rows.to_list()), np.int64, len(rows))
-    hashes = np.empty(len(rows), np.int64)
-    kernels.checksums(*spans_of(rows), hashes)
-    return hashes
+    return checksums_of(spans_of(rows))
 
 
 def _names(keys: pl.Series, bits: Numbers, depth: int) -> pl.Series:

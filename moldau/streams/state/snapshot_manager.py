@@ -201,7 +201,7 @@ class StateSnapshotManager:
                 remove_snapshot_directories(self._directory, of=path, keep=header.spilled)
                 wanted.pop()  # Release the snapshot's rows now, because the store itself may no longer hold them.
             clean(self._directory, self._files, now_ms)
-        except (OSError, MoldauError) as error:
+        except (OSError, MoldauError, SpillCorrupt) as error:
             logger.warning("cannot write snapshots to %s: %s", self._directory, error)
             for header, _ in wanted:
                 if header.spilled:  # Delete the hard links, so that they do not hold on to disk space.

@@ -40,6 +40,31 @@ def _call_hash(_typing: Any, _function: Any, _address: Any, _size: Any) -> Any:
 call_hash: Any = intrinsic(_call_hash)
 
 
+def _call_pread(_typing: Any, _function: Any, _descriptor: Any, _address: Any, _size: Any, _position: Any) -> Any:
+    """Define the intrinsic that calls the C function `pread` at an address."""
+
+    def generate(_context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
+        word = ir.IntType(64)
+        half = ir.IntType(32)
+        function = builder.inttoptr(arguments[0], ir.FunctionType(word, [half, word, word, word]).as_pointer())
+        return builder.call(function, [builder.trunc(arguments[1], half), *arguments[2:]])
+
+    return types.int64(types.int64, types.int64, types.int64, types.int64, types.int64), generate
+
+
+call_pread: Any = intrinsic(_call_pread)
+
+
+@scanner
+def read_ranges(function: int, descriptor: int, address: int, positions: Any, lengths: Any) -> bool:
+    """Read ranges of a file into the buffer at `address`, one after the other. Return whether all were read in full."""
+    for index in range(len(positions)):
+        if call_pread(function, descriptor, address, lengths[index], positions[index]) != lengths[index]:
+            return False
+        address += lengths[index]
+    return True
+
+
 @scanner
 def hash_values(function: int, address: int, begins: Any, sizes: Any, hashes: Any) -> None:
     """Compute Python's `hash` of the byte strings in the buffer at `address`, with the interpreter's own function."""
