@@ -16,6 +16,7 @@ from bench.views.workload import Workload, generate
 
 PEER = f"Pathway {PATHWAY_VERSION}"
 LANGUAGES = ("SQL", "Python")
+SMALL_ORDERS = 100_000
 
 
 class ViewRow:
@@ -72,21 +73,27 @@ class BesidePathway(ViewRow):
 
 
 class Growth(ViewRow):
-    """Measures the cost of a change in a large view. The peer is the same view with a tenth of the rows."""
+    """Measures the cost per row and the memory of a large view. The peer is the same view with 100,000 orders."""
 
-    def __init__(self, language: str) -> None:
-        super().__init__(f"view-growth-{language.lower()}", "orders", 1_000_000)
+    def __init__(self, name: str, language: str, orders: int) -> None:
+        super().__init__(f"{name}-{language.lower()}", "orders", orders)
         self._program = command("moldau", language)
-        peer = "the same view with a tenth of the rows"
-        self.figures = (Figure(f"{self.name}: CPU per change", "us", "synced", against=peer),)
+        peer = f"the same view with {SMALL_ORDERS:,} orders"
+        units = {"CPU per row of the snapshot": "us", "CPU per change": "us", "peak memory": "MB"}
+        self.figures = tuple(
+            Figure(f"{self.name}: {what}", unit, "synced", against=peer) for what, unit in units.items()
+        )
 
     def warm_up(self, side: Side, scale: Scale) -> None:
-        orders = self._orders(scale) // (10 if side.name == "peer" else 1)
+        orders = self._orders(scale)
+        if side.name == "peer":
+            orders = orders * SMALL_ORDERS // self._full_orders
         self._workloads[side.name] = generate(self._query, orders, "moldau")
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
-        (_, rate, _), used = self._run(side, self._program)
-        return Measured({self.figures[0]: 1e6 / rate}, used)
+        (snapshot_rate, change_rate, memory_mb), used = self._run(side, self._program)
+        values = 1e6 / snapshot_rate, 1e6 / change_rate, memory_mb
+        return Measured(dict(zip(self.figures, values, strict=True)), used)
 
 
 class Trickle(ViewRow):
@@ -124,5 +131,7 @@ def view_rows() -> list[Row]:
         BesidePathway("views-min-max-distinct", "extremes", 150_000),
         BesidePathway("views-top-n", "top", 150_000),
         *(BesidePathway(f"views-tpch-{query}", query, 15_000) for query in TPCH),
-        *(row(language) for row in (Growth, Trickle) for language in LANGUAGES),
+        *(Growth("view-growth", language, 1_000_000) for language in LANGUAGES),
+        *(Growth("view-ten-million", language, 10_000_000) for language in LANGUAGES),
+        *map(Trickle, LANGUAGES),
     ]
