@@ -24,6 +24,7 @@ from moldau.streams.state.formats import shuffle_format
 from moldau.streams.state.formats.shuffle_format import CHECKPOINT_KEY, OperatorCheckpoint
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.revision_horizon import RevisionHorizon
+from moldau.streams.state.slotted_map import SLOTS_FORMAT
 from moldau.streams.state.snapshot_file import PendingSnapshot
 from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
@@ -52,7 +53,12 @@ class OperatorTask(StoreServices):
         self._kept = self._replica.checkpoint  # the last checkpoint in the changelog
         stored = shuffle_format.decode_checkpoint(self._kept) if self._kept else OperatorCheckpoint("", UNKNOWN)
         self._shape = plan.layout.stored_shape(plan.what.shape)
-        if stored.shape.removesuffix(plan.what.state_format) not in ("", self._shape, *plan.layout.earlier_shapes):
+        self._state_format = plan.what.state_format
+        # A changelog keeps the format with which it began, so that processes of an older release can still share it.
+        if stored.shape.endswith(SLOTS_FORMAT) or (self.traits.uses_slots and self._kept is None):
+            self._state_format += SLOTS_FORMAT
+            self.store.use_slots()
+        if stored.shape.removesuffix(self._state_format) not in ("", self._shape, *plan.layout.earlier_shapes):
             raise StateMismatch(plan.what.name, f"it holds {stored.shape}, and the program needs {plan.what.shape}")
         self._labels = [plan.inputs[index].stored_label for index in sorted(plan.inputs)]
         if stored.labels != self._labels and sorted(stored.labels) == sorted(self._labels):
@@ -121,7 +127,7 @@ class OperatorTask(StoreServices):
         """Write the state's schema and the senders' times if they have changed. An unused task writes nothing."""
         times = self.times
         senders = times.stored_senders()
-        shape = self._shape + self.plan.what.state_format
+        shape = self._shape + self._state_format
         relayed = self.relay.positions or msgspec.UNSET
         horizon = msgspec.UNSET if self._horizon is None else self._horizon.stored
         stored = shuffle_format.encode(

@@ -60,6 +60,7 @@ class Traits:
     grace_ms: int = 0  # how far the input's time must pass a result before that result is emitted
     # State.
     is_packed: bool = False  # whether it uses its store in batches; see `KeyedStore`
+    uses_slots: bool = False  # whether updates keep replacing its store's keys; see `KeyedStore.use_slots`
     groups_input: bool = False  # whether its input needs much memory at the commit, as an aggregation's does
     combination: Combination | None = None
     # Input.

@@ -11,12 +11,14 @@ The store holds exactly the records of its changelog:
 
 The "x" records are an index of the keys by expiry time. When an expiry is extended, its "x" record keeps the earlier
 time. `time_key` encodes all times.
+
+After `use_slots`, the changelog wraps each of these records in a record with the key "s" + slot; see `slotted_map`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import count, repeat
+from itertools import chain, count, repeat
 from operator import add
 from typing import cast
 
@@ -27,6 +29,7 @@ from moldau.streams.columnar.records import ValueSpans
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.ordered_map import SNAPSHOT_ROWS, Changes, OrderedMap
 from moldau.streams.state.packed_map import COLUMN_MIN, PackedMap
+from moldau.streams.state.slotted_map import SLOT_PREFIX, SlottedMap
 from moldau.streams.state.snapshot_file import LoadedSnapshot, PendingSnapshot
 
 PIECE_BYTES = 1 << 19  # half of the default limit for a record
@@ -42,7 +45,7 @@ _MARKER = b"m"
 class KeyedView:
     """A read-only view of a store as of its last commit. Any thread may use it."""
 
-    def __init__(self, entries: OrderedMap | PackedMap) -> None:
+    def __init__(self, entries: OrderedMap | PackedMap | SlottedMap) -> None:
         self._map = entries
         self.lock = entries.lock  # Hold this lock to make several reads see the same commit.
         self.prepare_ranges = entries.prepare_ranges  # Call this before taking the lock for a `range` query.
@@ -81,17 +84,36 @@ class KeyedStore:
     """
 
     def __init__(self, budget: MemoryBudget | None = None, *, logged: bool = True, packed: bool = False) -> None:
-        self._map = PackedMap(budget) if packed else OrderedMap(budget, logged=logged)
+        self._entries = PackedMap(budget) if packed else OrderedMap(budget, logged=logged)
+        self._map: OrderedMap | PackedMap | SlottedMap = self._entries
+        self._columns: PackedMap | SlottedMap | None = None  # the same as `_map`, if it works by column
+        if isinstance(self._entries, PackedMap):
+            self._columns = self._entries
         # Enables a fast path. It is true as long as no value is split over several records and no key expires.
         self._is_plain = True
         self._is_standby = False
         self._budget = budget
         self.view = KeyedView(self._map)
 
+    def use_slots(self) -> None:
+        """Log the entries under record keys that are reused, so that deleted keys leave few tombstones.
+
+        The changelog must be empty, or must have been written that way. Call this after the restore, before any write.
+        """
+        self._slotted().find_free_slots()
+
+    def _slotted(self) -> SlottedMap:
+        """Return the map that adds slots to the entries, and use it from now on."""
+        if not isinstance(self._map, SlottedMap):
+            self._map = SlottedMap(self._entries, self._budget)
+            self._columns = None if self._columns is None else self._map
+            self.view = KeyedView(self._map)
+        return self._map
+
     def add_waiting(self, size: int) -> None:
         """Note that `size` more bytes are now kept only for revisions, so that they move to disk early."""
         if self._budget is not None:
-            self._budget.add_waiting(self._map, size)
+            self._budget.add_waiting(self._entries, size)
 
     def get(self, key: bytes) -> bytes | None:
         value = self._map.get(_VALUE + key)
@@ -123,16 +145,16 @@ class KeyedStore:
 
     def get_column(self, keys: pl.Series, prefix: bytes = b"") -> ValueSpans:
         """Do the same as `get_many` for a binary column."""
-        if isinstance(self._map, PackedMap) and self._is_plain and len(keys) >= COLUMN_MIN:
-            return self._map.get_column(spans_of(keys, _VALUE + prefix))
+        if self._columns is not None and self._is_plain and len(keys) >= COLUMN_MIN:
+            return self._columns.get_column(spans_of(keys, _VALUE + prefix))
         values = self.get_many(keys.to_list(), prefix)
         return spans_of_list(values) if len(values) < COLUMN_MIN else spans_of(binary(values))
 
     def put_column(self, keys: pl.Series, values: ValueSpans, prefix: bytes = b"") -> None:
         """Do the same as `put_many` for a binary column."""
         is_bulk = self._is_plain and len(keys) >= COLUMN_MIN and values.sizes.max() < PIECE_BYTES
-        if isinstance(self._map, PackedMap) and is_bulk:
-            self._map.put_column(spans_of(keys, _VALUE + prefix), values)
+        if self._columns is not None and is_bulk:
+            self._columns.put_column(spans_of(keys, _VALUE + prefix), values)
         else:
             self.put_many(keys.to_list(), values.to_list(), prefix)
 
@@ -172,7 +194,7 @@ class KeyedStore:
 
     def possible_keys(self, start: bytes, stop: bytes) -> Iterator[bytes]:
         """Yield the keys with `start <= key < stop`. This is faster than `range`, but may include deleted keys."""
-        scan = self._map.possible_keys if isinstance(self._map, PackedMap) else self._map.items
+        scan = self._entries.possible_keys if isinstance(self._entries, PackedMap) else self._entries.items
         return (key[1:] for key, _ in scan(*_bounds(start, stop)))
 
     def delete_range(self, start: bytes, stop: bytes | None = None) -> None:
@@ -213,24 +235,26 @@ class KeyedStore:
 
     def restore(self, records: Iterable[tuple[bytes | None, bytes | None]]) -> None:
         """Apply a batch of changelog records."""
-        self._map.restore(records)
+        records = iter(records)
+        first = next(records, (None, None))
+        has_slots = (first[0] or b"").startswith(SLOT_PREFIX)
+        (self._slotted() if has_slots else self._entries).restore(chain([first], records))
         self._is_plain = self._map.get(_MARKER) is None
 
     def load_snapshot(self, saved: LoadedSnapshot) -> None:
         if saved.spilled:
-            self._map.open_disk(saved.spilled)
-            self.restore(())
+            self._entries.open_disk(saved.spilled)
         for frame in saved.frames:
             for rows in frame.iter_slices(SNAPSHOT_ROWS):
-                if isinstance(self._map, PackedMap) and rows.height >= COLUMN_MIN:
-                    self._map.restore_columns(spans_of(rows["key"]), spans_of(rows["value"]))
+                if isinstance(self._entries, PackedMap) and rows.height >= COLUMN_MIN:
+                    self._entries.restore_columns(spans_of(rows["key"]), spans_of(rows["value"]))
                 else:
-                    self._map.restore(zip(rows["key"].to_list(), rows["value"].to_list(), strict=True))
+                    self._entries.restore(zip(rows["key"].to_list(), rows["value"].to_list(), strict=True))
         self._is_plain = self._map.get(_MARKER) is None
 
     def snapshot(self, offset: int, shape: str, times: bytes = b"") -> PendingSnapshot:
         """Return a snapshot as of the last commit. `times` is opaque data that is saved and loaded with it."""
-        return PendingSnapshot(offset, shape, times, *self._map.contents())
+        return PendingSnapshot(offset, shape, times, *self._entries.contents())
 
     def mark_standby(self, is_standby: bool) -> None:
         """Say whether the store is a standby. A standby spills before the other stores, and ignores `close`."""

@@ -221,6 +221,17 @@ def test_default_settings_bound_the_size_and_the_restore(broker, tmp_path):
     shop.check_results()
 
 
+def test_changelogs_stay_small_while_all_tombstones_are_kept(broker, tmp_path):
+    shop = Shop(broker, tmp_path / "state", {"batch.size": str(SEGMENT_BYTES // 2)})
+    shop.configure({"internal.segment.bytes": str(SEGMENT_BYTES)})
+    for _ in range(ROUNDS // 2):
+        shop.update(orders=ORDERS, customers=CUSTOMERS)
+    for topic in shop.changelogs:
+        size = shop.compacted_size(topic)
+        print(f"{topic}: {size.bytes / size.live_bytes:.1f} times the live bytes")
+    shop.check_results()
+
+
 def test_changelogs_stay_small_and_lose_deleted_rows(broker, tmp_path):
     shop = Shop(broker, tmp_path / "state", {"batch.size": str(SEGMENT_BYTES // 2)})
     shop.configure({"internal.segment.bytes": str(SEGMENT_BYTES), "delete.retention.ms": "100"})

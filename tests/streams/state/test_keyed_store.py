@@ -9,7 +9,15 @@ import pytest
 
 from moldau.streams.columnar import binary as binary_module
 from moldau.streams.columnar.binary import binary, spans_of
-from moldau.streams.state import growing_array, keyed_store, ordered_map, packed_entries, packed_map, sorted_keys
+from moldau.streams.state import (
+    growing_array,
+    keyed_store,
+    ordered_map,
+    packed_entries,
+    packed_map,
+    slotted_map,
+    sorted_keys,
+)
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_file import LoadedSnapshot
@@ -25,12 +33,20 @@ def colliding_hash(key):
 @pytest.mark.parametrize("limit", [1 << 30, 8000], ids=["memory", "spilled"])
 @pytest.mark.parametrize("seed", seed_range("store_seeds", test=2, prove=100))
 @pytest.mark.parametrize(
-    ("packed", "column_min", "has_kernels"), [(False, 2, True), (True, 2, True), (True, 2, False), (True, 1000, True)]
+    ("packed", "column_min", "has_kernels", "has_slots"),
+    [
+        (False, 2, True, False),
+        (True, 2, True, False),
+        (True, 2, False, False),
+        (True, 1000, True, False),
+        (False, 2, True, True),
+        (True, 2, True, True),
+    ],
 )
-def test_a_store_equals_a_dict(packed, column_min, has_kernels, seed, limit, monkeypatch, tmp_path):
+def test_a_store_equals_a_dict(packed, column_min, has_kernels, has_slots, seed, limit, monkeypatch, tmp_path):
     monkeypatch.setattr(sorted_keys, "_BUCKET", 20 if seed % 4 else 2)
     monkeypatch.setattr(keyed_store, "PIECE_BYTES", 8)
-    for module in keyed_store, packed_map:
+    for module in keyed_store, packed_map, slotted_map:
         monkeypatch.setattr(module, "COLUMN_MIN", column_min)
     monkeypatch.setattr(packed_entries, "hash", colliding_hash, raising=False)
     monkeypatch.setattr(packed_entries, "hashes_of", lambda keys: np.fromiter(map(colliding_hash, keys.to_list()), int))
@@ -44,11 +60,14 @@ def test_a_store_equals_a_dict(packed, column_min, has_kernels, seed, limit, mon
     monkeypatch.setattr(growing_array, "MAPPED_FROM_BYTES", 500)
     monkeypatch.setattr(packed_map, "GARBAGE_MIN", 0)
     monkeypatch.setattr(packed_map, "_PAGE_KEYS", 7)
+    monkeypatch.setattr(packed_map, "_SORTED_ENTRIES", 50)
     monkeypatch.setattr(packed_map, "BUFFER_BYTES", 2000)
     rng = random.Random(seed)
     is_plain = seed % 2
     budget = MemoryBudget(limit, str(tmp_path))
     store = KeyedStore(budget, packed=packed)
+    if has_slots:
+        store.use_slots()
     model = {}
     expiries = {}
     log = []
@@ -103,7 +122,7 @@ def test_a_store_equals_a_dict(packed, column_min, has_kernels, seed, limit, mon
             assert store.view.page(b"", most=1000) == sorted(committed.items())
             budget.committed()
             budget.enforce()
-            assert store._map.memory_bytes == budget.used_bytes <= limit
+            assert store._entries.memory_bytes == budget.used_bytes <= limit
             committed = dict(model)
             committed_expiries = dict(expiries)
             assert store.view.page(b"", most=1000) == sorted(committed.items())
@@ -121,6 +140,10 @@ def test_a_store_equals_a_dict(packed, column_min, has_kernels, seed, limit, mon
                 store.load_snapshot(start)
             for at in range(start.offset if start else 0, len(log), 200):
                 store.restore(log[at : at + 200])
+            if has_slots:
+                store.use_slots()
+    if has_slots:  # A record's value begins with the size of the entry's key, and that key.
+        log = [(key, value and value[4 + int.from_bytes(value[:4]) :]) for key, value in log]
     assert all(len(value or b"") <= 16 for _, value in log)
     assert bool(list(tmp_path.glob("*.spill"))) == (limit < 1 << 30)
     budget.close()

@@ -61,6 +61,8 @@ from moldau.streams.state.keyed_store import KeyedStore, key_time
 from moldau.streams.state.time_progress import UNKNOWN, TimeProgress
 
 _RECORD = "\0record"  # numbers the input records; both rows of an update have the same number
+# These aggregates store an entry for each value of a changing row.
+_WITH_MULTISETS = Algorithm.EXTREME, Algorithm.RANKING, Algorithm.DISTINCT, Algorithm.QUANTILE, Algorithm.COLLECT
 
 
 class StoredAggregation(PartitionOperator, QueryableOperator):
@@ -70,11 +72,14 @@ class StoredAggregation(PartitionOperator, QueryableOperator):
     def traits(node: StoredAggregationNode) -> Traits:
         group = node.aggregation.group
         has_timers = node.becomes_final or group.window is not None or group.ttl_ms is not None
+        algorithms = {aggregate.traits.algorithm for aggregate in node.aggregation.aggregates.values()}
+        keeps_values = not algorithms.isdisjoint(_WITH_MULTISETS)
         return Traits(
             has_timers=has_timers,
             follows_clock=group.follows_clock,
             grace_ms=group.grace_ms,
             is_packed=node.ranks_changing_rows and load_kernels() is not None,  # Only kernels scan such a store fast.
+            uses_slots=keeps_values and node.takes_retractions and group.window is None and not node.becomes_final,
             groups_input=True,
             combination=None if has_timers else Combination(key_of_entry),
             sender_inputs=None if node.becomes_final else (),

@@ -55,6 +55,7 @@ class OverOperator(Operator[PendingChanges]):
             has_timers=node.is_timed,
             grace_ms=node.grace_ms,
             is_packed=node.ranks_changing_rows and load_kernels() is not None,  # Only kernels scan such a store fast.
+            uses_slots=node.takes_retractions and not node.is_timed,
             sender_inputs=(),
             traces=Traces.BY_KEY_AND_TIME if node.is_timed else Traces.BY_KEY,
             result_key=group_key_decoder(node),
