@@ -41,8 +41,10 @@ class KeyedReplica:
         if self._operator is not None and (SHAPE_KEY in last or TIMES_KEY in last):
             what = self._operator.what
             raise StateMismatch(what.name, f"it holds partial aggregates, and the program needs {what.shape}")
-        self.checkpoint = last.pop(CHECKPOINT_KEY, self.checkpoint)
-        self.store.restore(last.items())
+        if CHECKPOINT_KEY in last:
+            self.checkpoint = last[CHECKPOINT_KEY]
+            pairs = [pair for pair in pairs if pair[0] != CHECKPOINT_KEY]
+        self.store.restore(pairs)
 
     def prepare(self) -> None:
         """Do nothing. The store is ready after each batch."""

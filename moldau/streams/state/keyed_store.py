@@ -260,7 +260,7 @@ class KeyedStore:
         """Say whether the store is a standby. A standby spills before the other stores, and ignores `close`."""
         self._is_standby = is_standby
         if self._budget is not None:
-            self._budget.mark_standby(self._map, is_standby)
+            self._budget.mark_standby(self._entries, is_standby)
 
     def close(self) -> None:
         if not self._is_standby:

@@ -20,7 +20,7 @@ from typing import cast
 
 import numpy as np
 
-from moldau.streams.columnar.binary import ByteStrings, as_spans, fixed_size, zipped
+from moldau.streams.columnar.binary import ByteStrings, as_spans, fixed_size, spans_of, zipped
 from moldau.streams.columnar.records import Numbers, ValueSpans
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.ordered_map import SNAPSHOT_ROWS, Entry, OrderedMap
@@ -142,8 +142,8 @@ class SlottedMap:
         """Apply a batch of changelog records. Call `find_free_slots` after the last batch."""
         if self._owners is None:
             self._owners = PackedMap(self._budget)
-            for entries in self._all_entries():
-                self._owners.restore((stored[-_SLOT_BYTES:], key) for key, stored in entries)
+            for keys, slots in self._all_entries():
+                self._owners.restore_columns(fixed_size(slots.astype(">u4")), keys)
         latest: dict[bytes, bytes | None] = {}
         for name, record in records:
             if name is not None:
@@ -169,24 +169,22 @@ class SlottedMap:
     def find_free_slots(self) -> None:
         """End a restore, and find the slots that no entry has. Call this before the first write."""
         self._forget_owners()
-        used = array("I")
-        for entries in self._all_entries():
-            used.frombytes(b"".join([stored[-_SLOT_BYTES:] for _, stored in entries]))
-        slots = np.frombuffer(used, ">u4")
+        slots = np.concatenate([np.empty(0, np.int64), *(used for _, used in self._all_entries())])
         self._end = int(slots.max()) + 1 if len(slots) else 0
         is_free = np.ones(self._end, np.bool_)
         is_free[slots] = False
         self._free = array("I", np.flatnonzero(is_free).astype(np.uint32).tobytes())
         self._logged = len(self._free)
 
-    def _all_entries(self) -> Iterator[list[Entry]]:
-        """Yield the committed entries with their slots, in batches and in any order."""
+    def _all_entries(self) -> Iterator[tuple[ValueSpans, Numbers]]:
+        """Yield the keys and the slots of the committed entries, in batches and in any order."""
         frames, disk = self._entries.contents()  # If there is a disk store, this moves all entries to it.
-        for frame in frames():
-            yield frame.rows()
+        for frame in filter(len, frames()):
+            yield spans_of(frame["key"]), _slots_of(spans_of(frame["value"]))
         spilled = iter(()) if disk is None else disk.scan(b"", _AFTER_KEYS)
         while entries := list(islice(spilled, SNAPSHOT_ROWS)):
-            yield entries
+            keys, stored = zip(*entries, strict=True)
+            yield as_spans(keys), _slots_of(as_spans(stored))
 
     def _forget_owners(self) -> None:
         if self._owners is not None:
