@@ -13,7 +13,7 @@ import math
 import random
 import time
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -116,18 +116,22 @@ class DirectProducer:
 
         self._with_retries(check)
 
-    def partition(self, records: Sequence[RecordTuple], others: Batches) -> Batches | None:
-        """Group records into one batch per partition, as the Java producer does, and add the batches of other topics.
-
-        Return None if a topic or partition is unknown.
-        """
-        topics = {record[0] for record in records} | {topic for topic, _ in others}
+    def partition_counts(self, topics: Set[str]) -> Mapping[str, int] | None:
+        """Return the number of partitions of at least these topics, or None if one of them is unknown."""
         counts = self._leaders.partitions
         if time.monotonic() - self._refreshed_s > _METADATA_MAX_AGE_S:
             counts.clear()
         if not topics <= counts.keys():
             self._with_retries(partial(self._refresh, topics | counts.keys()))
-        if not all(map(counts.get, topics)):
+        return counts if all(map(counts.get, topics)) else None
+
+    def partition(self, records: Sequence[RecordTuple], others: Batches) -> Batches | None:
+        """Group records into one batch per partition, as the Java producer does, and add the batches of other topics.
+
+        Return None if a topic or partition is unknown.
+        """
+        counts = self.partition_counts({record[0] for record in records} | {topic for topic, _ in others})
+        if counts is None or any(partition >= counts[topic] for topic, partition in others):
             return None
         grouped: dict[PartitionKey, list[RecordTuple]] = defaultdict(list)
         keyless: dict[str, int] = {}

@@ -11,10 +11,9 @@ _ROWS_MIN = 64  # For smaller batches, encoding the objects one by one is faster
 _EXPONENT_FROM = 1e15  # Larger floats may be formatted differently: polars writes 1e+16, and msgspec 1e16.
 
 
-def json_values(batch: ColumnBatch) -> list[bytes] | None:
+def json_values(batch: ColumnBatch) -> pl.Series | None:
     """Encode each value for a user's topic from the batch's columns. Return None if the objects must be encoded."""
-    column = json_column(batch) if len(batch) >= _ROWS_MIN and batch.value.json_names else None
-    return None if column is None else column.to_list()
+    return json_column(batch) if len(batch) >= _ROWS_MIN and batch.value.json_names else None
 
 
 def json_column(batch: ColumnBatch) -> pl.Series | None:

@@ -17,7 +17,7 @@ from moldau.streams.engine.outputs.consistent_outputs import ConsistentOutputs
 from moldau.streams.engine.sources.lookup_rows import TableContext
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.execution.changelog_writer import BulkChangeWriter
-from moldau.streams.execution.error_handling import BulkWriter, RecordWriter
+from moldau.streams.execution.error_handling import BulkWriter, RecordWriter, RowWriter
 from moldau.streams.execution.recent_drops import RecentDrops
 from moldau.streams.execution.stream_time import (
     EngineClock,
@@ -50,6 +50,7 @@ class EngineContext:
         if self.clock.spans is not None:
             self.write_output = self.clock.spans.writer(write, {stage.repartition for stage in plan.stages})
         self.write_many: BulkWriter | None = None  # set by the worker
+        self.write_rows: RowWriter | None = None  # set by the worker
         self.write_changes: BulkChangeWriter | None = None  # set by the worker
         self.dropped: Counter[str] = Counter()
         self.recent_drops = RecentDrops()

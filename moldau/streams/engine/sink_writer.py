@@ -10,6 +10,8 @@ from functools import partial
 from itertools import islice, repeat
 from typing import Any
 
+import polars as pl
+
 from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.json_strings import JSON_STRINGS_HEADER, json_strings_header
 from moldau.streams.columnar.batch import (
@@ -23,6 +25,7 @@ from moldau.streams.columnar.batch import (
     internal_columns,
     numbered_batch,
 )
+from moldau.streams.columnar.frames import frame_of
 from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.json_encoder import json_values
 from moldau.streams.dsl.sinks import TOPIC_END, EncodeNode
@@ -33,7 +36,7 @@ from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.engine.removed_rows import TARGET
 from moldau.streams.engine.topic_formats import TopicFormats, ValueEncoder
 from moldau.streams.errors import Unwritable, WriteFailed
-from moldau.streams.execution.error_handling import BulkWriter, DroppedRecords, Headers, RecordWriter
+from moldau.streams.execution.error_handling import BulkWriter, DroppedRecords, Headers, RecordWriter, RowWriter
 from moldau.streams.execution.stream_time import EngineClock
 
 RETRACTION = "moldau.retraction"
@@ -55,6 +58,7 @@ class SinkWriter:
         self._warnings = LogLimiter(logger)
         self._formats = formats
         self.write_many: BulkWriter | None = None  # a faster equivalent of `write`
+        self.write_rows: RowWriter | None = None  # a still faster one, for the rows of tables
         self.ordered: set[str] = set()  # Each task writes to its own partition of these topics.
         self._tombstones: dict[SinkNode, deque[int]] = {}  # the indexes of the input tombstones still to write
 
@@ -107,10 +111,24 @@ class SinkWriter:
         by_topic = {sink.topic: self._formats.encoder(sink) for sink in what.sinks}
         return [by_topic[topic] for topic in batch.frame[TARGET]]
 
+    @property
+    def _now_ms(self) -> int:
+        return max(self._clock.now_ms, self._clock.followed_ms)
+
+    def _write_table(
+        self, output: SinkNode | RouteNode, frame: pl.DataFrame, values: pl.Series, partition: int
+    ) -> bool:
+        """Try to write a table's encoded rows by column, and return whether they were written."""
+        if self.write_rows is None or not isinstance(output, SinkNode):
+            return False
+        if (frame[TIME] > self._now_ms + self._clock.rules.output_ahead_ms).any():
+            return False
+        return self.write_rows(output.topic, frame_of([frame[KEY], values.alias("value"), frame[TIME]]), partition)
+
     def _accepted_times(self, times: list[int]) -> list[int]:
         """Replace the timestamps that are too far ahead for a broker by the current time."""
         clock = self._clock
-        now_ms = max(clock.now_ms, clock.followed_ms)
+        now_ms = self._now_ms
         limit = now_ms + clock.rules.output_ahead_ms
         if clock.rules.output_ahead_ms == FOREVER_MS or max(times, default=0) <= limit:
             return times
@@ -147,12 +165,15 @@ class SinkWriter:
             topics = frame[TARGET].to_list()
             encode = self._formats.new_encoder("", output.format, batch.value)
             tombstones = None
-        values: Sequence[Any] | None = json_values(batch) if output.format == JSON else None
+        column = json_values(batch) if output.format == JSON else None
+        is_plain = write is self._write and not tombstones and {HEADERS, CHANGE}.isdisjoint(frame.columns)
+        if is_plain and is_table and column is not None and self._write_table(output, frame, column, partition):
+            return
+        values: Sequence[Any] | None = None if column is None else column.to_list()
         is_encoded = output.is_encoded or values is not None
         keys = frame[KEY].to_list()
         times = self._accepted_times(frame[TIME].to_list())
         written = 0
-        is_plain = write is self._write and not tombstones and {HEADERS, CHANGE}.isdisjoint(frame.columns)
         if is_plain and values is not None and isinstance(output, SinkNode) and self.write_many is not None:
             written = self.write_many(output.topic, keys, values, times, partition)
             if written == len(values):

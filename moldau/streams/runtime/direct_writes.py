@@ -1,7 +1,8 @@
 """Decides which records `DirectProducer` writes, and which are left to librdkafka.
 
-Changelogs and small outputs are cheaper with `DirectProducer`. librdkafka is faster for large outputs, because it sends
-them on another thread. Moving a topic from one to the other needs a new producer epoch, so it must be rare.
+Changelogs, small outputs and the rows of tables are cheaper with `DirectProducer`. librdkafka is faster for other large
+outputs, because it sends them on another thread. Moving a topic from one to the other needs a new producer epoch, so it
+must be rare.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from moldau.client.producer.direct_producer import Batches, DirectProducer, supp
 from moldau.client.producer.open_batch import RecordTuple
 from moldau.core.base.errors import MoldauError
 from moldau.streams.errors import WriteFailed
+from moldau.streams.runtime.output_buffer import OutputBuffer
 
 logger = logging.getLogger("moldau.streams")
 
@@ -53,24 +55,33 @@ class DirectWrites:
         return self._producer is None or not self._producer.may_be_writing
 
     def write(
-        self, records: Sequence[RecordTuple], changelogs: Batches, send_offsets: Callable[[], None], timeout_s: float
+        self,
+        records: Sequence[RecordTuple],
+        outputs: OutputBuffer,
+        changelogs: Batches,
+        send_offsets: Callable[[], None],
+        timeout_s: float,
     ) -> bool:
         """Write the records and call `send_offsets`. Raise WriteFailed if a record could not be written.
 
         Do nothing and return False if librdkafka must write them, for example to have a topic created.
         """
-        if not records and not changelogs:
+        if not (records or outputs.topics or changelogs):
             send_offsets()
             return True
         if self._producer is None:
             self._producer = self._new_producer(timeout_s)
             try:
-                self._producer.open({record[0] for record in records} | {topic for topic, _ in changelogs})
+                self._producer.open(
+                    {record[0] for record in records} | {topic for topic, _ in changelogs} | outputs.topics.keys()
+                )
             except (MoldauError, OSError) as error:
                 logger.debug("librdkafka writes the records: %s", error)
                 return False
         try:
-            partitioned = self._producer.partition(records, changelogs)
+            if (counts := self._producer.partition_counts(outputs.topics.keys())) is None:
+                return False
+            partitioned = self._producer.partition(records, {**outputs.batches(counts), **changelogs})
             if partitioned is None:
                 return False
             self.has_written = True

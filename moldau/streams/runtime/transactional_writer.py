@@ -1,7 +1,7 @@
 """Writes a stream worker's output records and consumed offsets in Kafka transactions.
 
-Changelogs and small outputs are buffered, and written together with the offsets (see `direct_writes`). All other
-records go to librdkafka at once.
+Changelogs, small outputs and the rows of tables are buffered, and written together with the offsets (see
+`direct_writes`). All other records go to librdkafka at once.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from functools import partial
 from itertools import chain, islice, repeat
 from typing import Any
 
+import polars as pl
 from confluent_kafka import KafkaError, KafkaException, Message, Producer, TopicPartition
 
 from moldau.client.config import Connection
@@ -33,6 +34,8 @@ from moldau.streams.errors import Unwritable, WriteFailed
 from moldau.streams.execution.error_handling import Headers, OffsetCallback
 from moldau.streams.runtime.changelog_buffer import ChangelogBuffer
 from moldau.streams.runtime.direct_writes import DirectWrites, small_transaction_bytes
+from moldau.streams.runtime.output_buffer import OutputBuffer
+from moldau.streams.runtime.record_chunks import ChunkEncoder
 from moldau.streams.runtime.rejected_records import PERMANENT, RejectedRecords, fingerprint, with_headers
 from moldau.streams.runtime.transaction_timeout import DEFAULT_MS, SETTING, TransactionTimeout
 
@@ -77,6 +80,8 @@ class TransactionalWriter:
         self._direct = DirectWrites(connection, transactional_id, app)
         self._buffer: list[RecordTuple] | None = None  # None if librdkafka writes the output in this epoch
         self._changelogs = ChangelogBuffer(0, "none")  # replaced by `open`
+        # It is empty if `_buffer` is None. To keep their order, a topic's records are never in both.
+        self._outputs = OutputBuffer(ChunkEncoder(0, "none"))  # replaced by `open`
         self._buffers_changelogs = False  # false if librdkafka writes them in this epoch
         self._sent: int | None = None  # the length of `_buffer` when the offsets were sent
         self._offset_calls = TimedCalls("send offsets")
@@ -101,7 +106,9 @@ class TransactionalWriter:
         """
         self._known_topic = known_topic
         self._small_bytes = small_transaction_bytes(self._connection.settings, self._refusals.batch_settings)
-        self._changelogs = ChangelogBuffer(self._small_bytes, compression_of(self._connection.settings))
+        compression = compression_of(self._connection.settings)
+        self._changelogs = ChangelogBuffer(self._small_bytes, compression)
+        self._outputs = OutputBuffer(ChunkEncoder(self._small_bytes, compression))
         self._init_transactions()
 
     def _init_transactions(self) -> None:
@@ -158,7 +165,7 @@ class TransactionalWriter:
         """Pass the buffered output to librdkafka, which then writes all output until the next epoch."""
         if self._sent is not None:
             raise InvariantBroken("a record was written after the transaction's offsets")
-        records = self._buffer or []
+        records = (self._buffer or []) + self._outputs.take_records()
         try:
             if self._direct.has_written:
                 self._replace_producer()
@@ -226,7 +233,7 @@ class TransactionalWriter:
             if self._buffer is not None:
                 total = self._size + size + (len(encode_headers(headers)) if headers else 0)
                 is_plain = type(key) in _PLAIN_TYPES and type(value) in _PLAIN_TYPES and (timestamp or 0) >= 0
-                if is_plain and total < self._small_bytes:
+                if is_plain and total < self._small_bytes and topic not in self._outputs.topics:
                     self._buffer.append((topic, key, value, timestamp, partition, headers, written))
                     self._size = total
                     return
@@ -281,16 +288,31 @@ class TransactionalWriter:
         count = count_of(keys)
         if not self._buffers_changelogs:
             return self.write_many(topic, as_list(keys)[:-1], as_list(values)[:-1], None, partition)
-        if self._sent is not None:
-            raise InvariantBroken("a record was written after the transaction's offsets")
-        try:
-            if not self.in_transaction:
-                self.begin()
-        except KafkaException as error:
-            raise WriteFailed(error_text(error)) from error
+        self._begin_buffered()
         self._changelogs.add((topic, partition), keys, values, written)
         self.counts[topic] += count
         return count
+
+    def write_rows(self, topic: str, rows: pl.DataFrame, partition: int) -> bool:
+        """Write the keys, values and timestamps of a table's rows, or return False if the caller must write them."""
+        if self._buffer is None or self._refusals.needs_reports or topic in self._refusals.oversized.limits:
+            return False
+        if not self._outputs.takes(topic, rows) or any(record[0] == topic for record in self._buffer):
+            return False
+        self._begin_buffered()
+        self._outputs.add(topic, rows, partition)
+        self.counts[topic] += rows.height
+        self._timestamps.setdefault(topic, rows.item(0, 2))
+        return True
+
+    def _begin_buffered(self) -> None:
+        """Begin the transaction for records that are buffered, unless it is open."""
+        if self._sent is not None:
+            raise InvariantBroken("a record was written after the transaction's offsets")
+        try:
+            self.begin()
+        except KafkaException as error:
+            raise WriteFailed(error_text(error)) from error
 
     def write_many(
         self,
@@ -379,7 +401,7 @@ class TransactionalWriter:
         # librdkafka does not end a transaction to which it has added nothing. Without offsets, it needs the records.
         if self._changelogs.batches and self._sent is None:
             self._stop_direct_writes()
-        elif self._buffer and len(self._buffer) != self._sent:
+        elif (self._buffer or self._outputs.topics) and len(self._buffer or ()) != self._sent:
             self._stop_buffering()
         with unwrap_fatal_errors():
             self._producer.commit_transaction(_REQUEST_TIMEOUT_S)
@@ -390,6 +412,7 @@ class TransactionalWriter:
             self._direct.count_direct_commit()
             self._buffer = []
         self._changelogs.clear()
+        self._outputs.clear()
         self._writes = []
         self._size = 0
         self._sent = None
@@ -404,7 +427,7 @@ class TransactionalWriter:
 
     def repeat_transaction(self) -> None:
         """Abort the open transaction, and write its records again in a new one."""
-        records = chain(self._buffer or (), *self._writes)
+        records = chain(self._buffer or (), self._outputs.take_records(), *self._writes)
         self._writes = []
         self._size = 0
         self._sent = None
@@ -422,10 +445,12 @@ class TransactionalWriter:
         while self._buffers_changelogs and self._sent is None and any(position.offset >= 0 for position in positions):
             records = self._buffer or []
             timeout_s = min(_REQUEST_TIMEOUT_S, self._producer_timeout_ms / 1000)
-            if self._direct.write(records, self._changelogs.batches, send, timeout_s):
+            if self._direct.write(records, self._outputs, self._changelogs.batches, send, timeout_s):
                 self._sent = len(records)
                 return
-            if records:  # An output topic may be missing, which does not concern the changelogs.
+            if (
+                records or self._outputs.topics
+            ):  # An output topic may be missing, which does not concern the changelogs.
                 self._stop_buffering()
             else:
                 self._stop_direct_writes()

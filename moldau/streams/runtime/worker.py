@@ -231,6 +231,7 @@ class StreamWorker(WorkerContext):
             clock.trace_with(self.tracer, self.plan.app, self.options.traced_records)
         engine = StreamEngine(self.plan, partitions, session.writer.write, clock, ids, self.registry.formats, memory)
         engine.write_many = session.writer.write_many
+        engine.write_rows = session.writer.write_rows
         engine.write_changes = session.writer.write_changes
         engine.outputs.limit_bytes = self.options.step_output_bytes
         engine.dead_letter_time = self.options.dead_letter_time

@@ -10,6 +10,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+import polars as pl
 import pytest
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka.admin import NewTopic
@@ -195,6 +196,62 @@ def test_changelog_chunks_hold_each_record_once_and_in_order(connection, event, 
     assert all(batch.size <= 20_000 or batch.count == 1 for batch in sent)
     is_all_direct = sum(batch.count for batch in sent) >= 2 * len(expected[1])
     assert is_all_direct == (event != "no offsets")
+
+
+@pytest.mark.parametrize(
+    "event",
+    ["none", "single record before", "single record after", "repeat", "missing topic", "no offsets", "lost response"],
+)
+def test_the_rows_of_a_table_are_stored_as_librdkafka_stores_them(connection, event, requests, monkeypatch):
+    """The event happens in the second of three transactions."""
+
+    def write_rows(program, dice, count, partition):
+        keys = [dice.randbytes(dice.choice([0, 1, 63, 64])) for _ in range(count)]
+        values = [dice.randbytes(dice.choice([0, 57, 64])) for _ in range(count)]
+        times = [dice.choice([1, 63, 64, 8192, 1_700_000_000_000]) + dice.randrange(3) for _ in range(count)]
+        rows = pl.DataFrame({"key": keys, "value": values, "time": times})
+        if not (is_buffered := program.writer.write_rows(program.name, rows, partition)):
+            for key, value, time in rows.iter_rows():
+                program.writer.write(program.name, key, value, time, partition)
+        return is_buffered
+
+    def run(program):
+        dice = Random(event)
+        buffered = []
+        for happening in "none", event, "none":
+            if happening == "single record before":
+                program.writer.write(program.name, b"key", b"before", 7, 2)
+            buffered += [write_rows(program, dice, *batch) for batch in ((1100, -1), (70, 2), (1100, -1))]
+            if happening == "single record after":
+                program.writer.write(program.name, b"key", b"after", 7, 2)
+            elif happening == "missing topic":
+                program.writer.write(f"{program.name}-new", None, b"value")
+            elif happening == "repeat":
+                program.send()
+                program.writer.repeat_transaction()
+            elif happening == "lost response" and any(buffered):
+                lose_response(monkeypatch, requests, len(requests) + 2)
+            if happening != "no offsets":
+                program.send()
+            program.writer.commit()
+        records = [[record[1:] for record in program.records(partition)] for partition in range(PARTITIONS)]
+        return buffered, (records, program.writer.counts[program.name])
+
+    with new_program(connection.with_settings({"partitioner": "murmur2_random"})) as other:
+        buffered, expected = run(other)
+    assert not any(buffered)
+    with new_program(connection.with_settings({"batch.size": "20000"})) as program:
+        buffered, stored = run(program)
+    assert stored == expected
+    assert all(buffered[:3])
+    assert all(buffered) == (event in ("none", "lost response"))
+
+
+@pytest.mark.parametrize("row", [(None, b"v", 1), (b"k", None, 1), (b"k", b"v", 0), (b"k", bytes(1 << 20), 1)])
+def test_unusual_rows_of_a_table_are_left_to_librdkafka(program, row):
+    rows = pl.DataFrame([(b"k", b"v", 1)] * 1100 + [row], ["key", "value", "time"], orient="row", infer_schema_length=1)
+    assert not program.writer.write_rows(program.name, rows, -1)
+    assert program.writer.write_rows(program.name, rows.head(1100), -1)
 
 
 def test_a_repeat_does_not_share_a_changelog_between_both_clients(program: Program) -> None:

@@ -232,8 +232,12 @@ def partition_keys(data: Any, begins: Any, sizes: Any, partitions: int, result: 
 
 @scanner
 def _varint_size(number: int) -> int:
-    """Return the size of the zigzag varint of a number between -1 and 2**34."""
-    return 1 + (number >= 1 << 6) + (number >= 1 << 13) + (number >= 1 << 20) + (number >= 1 << 27)
+    """Return the size of the zigzag varint of a number between -1 and 2**62."""
+    size = 1
+    while number >= 1 << 6:
+        number >>= 7
+        size += 1
+    return size
 
 
 @scanner
@@ -250,17 +254,25 @@ def _put_varint(target: Any, to: int, number: int) -> int:
 
 @scanner
 def write_records(
-    keys: Any, key_begins: Any, key_sizes: Any, values: Any, value_begins: Any, value_sizes: Any, target: Any
+    keys: Any,
+    key_begins: Any,
+    key_sizes: Any,
+    values: Any,
+    value_begins: Any,
+    value_sizes: Any,
+    deltas: Any,
+    target: Any,
 ) -> int:
-    """Encode the records of one batch, with the batch's timestamp and without headers. Return their size."""
+    """Encode the records of one batch without headers, and return their size. No timestamp delta may be negative."""
     to = 0
     for index in range(len(key_sizes)):
         key_size = max(key_sizes[index], 0)
         value_size = max(value_sizes[index], 0)
         lengths = _varint_size(index) + _varint_size(key_size) + _varint_size(value_size)
-        to = _put_varint(target, to, 3 + lengths + key_size + value_size)
-        target[to] = target[to + 1] = 0  # the attributes and the timestamp delta
-        to = _put_varint(target, to + 2, index)
+        to = _put_varint(target, to, 2 + _varint_size(deltas[index]) + lengths + key_size + value_size)
+        target[to] = 0  # the attributes
+        to = _put_varint(target, to + 1, deltas[index])
+        to = _put_varint(target, to, index)
         to = _put_varint(target, to, key_sizes[index])
         copy_bytes(keys, key_begins[index], target, to, key_size)
         to = _put_varint(target, to + key_size, value_sizes[index])

@@ -98,7 +98,9 @@ class StageBuilder:
             write = early_writer(write, engine.clock)
         flow = Subtopology(root, write, self._policy(root), engine.formats, engine.missing_fields)
         flow.runner.replay = engine.admitted
-        flow.sinks.write_many = engine.write_many if write is engine.write else None
+        if write is engine.write:
+            flow.sinks.write_many = engine.write_many
+            flow.sinks.write_rows = engine.write_rows
         flow.sinks.ordered = {output for output in self._plan.ordered_outputs if engine.partitions[output] == senders}
         self.flows[topic].append(flow)
         self._attach_targets(flow, senders)
