@@ -528,7 +528,7 @@ class Comparison:
 
         Return None if it would miss nothing.
         """
-        if self._existing.intersection(topics_of(stage), self.stored.retired):
+        if any(map(self._storage.has_records, self._existing.intersection(topics_of(stage), self.stored.retired))):
             return Difference(Severity.UNUSABLE, "it was removed and added again, so its state is outdated")
         if isinstance(stage, JoinPlan):
             topic = stage.what.table.topic

@@ -74,7 +74,8 @@ class ProgramEditor:
             # Make sure that the program's earlier version has stopped, because it cannot read rows with the new
             # columns.
             if comparison.column_edits:
-                stack.enter_context(storage.exclusive(lambda: bool(self.compare(storage).column_edits)))
+                lock = storage.exclusive(lambda: bool(self.compare(storage).column_edits), "the edit of aggregates")
+                stack.enter_context(lock)
                 decision = Decision(self.compare(storage), storage, mode if keeps else OnEdit.STOP, resources)
                 comparison = decision.comparison
             manifest = comparison.accepted(self.graph.stages, self.graph.sinks) if keeps else comparison.accepted()

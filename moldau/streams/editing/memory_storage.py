@@ -104,7 +104,7 @@ class MemoryStorage:
     def partition_counts(self, replaced: Collection[str]) -> dict[str, int]:  # noqa: ARG002
         return defaultdict(lambda: self.partitions)
 
-    def exclusive(self, is_needed: Callable[[], bool]) -> AbstractContextManager[None]:  # noqa: ARG002
+    def exclusive(self, is_needed: Callable[[], bool], purpose: str) -> AbstractContextManager[None]:  # noqa: ARG002
         return nullcontext()
 
     def require_rights(self, outputs: Collection[str], replaced: Collection[str]) -> None:

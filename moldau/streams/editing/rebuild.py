@@ -144,7 +144,7 @@ class Rebuild:
             if self._is_beside:
                 with self._replayed(self._since()):
                     self._save()
-            with storage.exclusive(lambda: storage.manifest() == manifest):
+            with storage.exclusive(lambda: storage.manifest() == manifest, "the rebuild"):
                 if not self._follow(compare()) or self._identity != self._digest(logic):
                     return False
                 storage.open_writer([*scope.outputs, *scope.topics])

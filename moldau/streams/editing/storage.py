@@ -126,7 +126,7 @@ class ProgramStorage(Protocol):
         Nothing is changed.
         """
 
-    def exclusive(self, is_needed: Callable[[], bool]) -> AbstractContextManager[None]:
+    def exclusive(self, is_needed: Callable[[], bool], purpose: str) -> AbstractContextManager[None]:
         """Return a lock that keeps the program's other processes from running.
 
         If `is_needed` returns false during the wait, the block is entered without waiting any longer.

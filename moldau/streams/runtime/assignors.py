@@ -9,7 +9,10 @@ The broker fences offset commits by the member's generation, even for topics tha
 the broker cannot detect that members with different anchors would run the same tasks. So each member names its anchor
 in its client id. A new member waits while any other member has a different anchor:
 
-    client.id  moldau+anchor=orders@10.0.0.5:8084
+    client.id  moldau+steps=5d41402a+anchor=orders@10.0.0.5:8084
+
+It also waits while another member has other internal topics, of which `steps` is a hash. Nobody would read the records
+that one version writes to a partition whose number the other version owns. Releases before 0.7 announce no hash.
 
 With `moldau.consistent=true`, the owner of the anchor's last partition runs all tasks, because the sticky assignor
 moves the lowest partitions to a new member. The client id then names that partition, as in `orders*11`.
@@ -17,9 +20,10 @@ moves the lowest partitions to a new member. The client id then names that parti
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
+from zlib import crc32
 
-from moldau.client.model import ANCHOR_MARK, SOLE_MARK, MemberDescription
+from moldau.client.model import ANCHOR_MARK, SOLE_MARK, STEPS_MARK, MemberDescription
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError
 
 STRATEGY = "partition.assignment.strategy"
@@ -43,10 +47,13 @@ class TaskAssignor:
     """Chooses the topics to subscribe to, and maps the assigned partitions to tasks.
 
     `inputs` has the partition count of each topic with tasks. `anchor` is the only topic that the group assigns, or ""
-    if it assigns all topics. With `has_sole_worker`, one member gets all tasks.
+    if it assigns all topics. With `has_sole_worker`, one member gets all tasks. `internal` has the program's own
+    topics.
     """
 
-    def __init__(self, strategy: str, inputs: Mapping[str, int], *, has_sole_worker: bool = False) -> None:
+    def __init__(
+        self, strategy: str, inputs: Mapping[str, int], *, has_sole_worker: bool = False, internal: Collection[str] = ()
+    ) -> None:
         self.strategy = strategy
         self.is_cooperative = strategy == COOPERATIVE
         self.anchor = (
@@ -54,6 +61,8 @@ class TaskAssignor:
         )
         self.sole_partition = inputs[self.anchor] - 1 if has_sole_worker else None
         self._inputs = inputs
+        # A sole worker reads all that it writes, so its version may differ from that of its spares.
+        self._steps = "" if has_sole_worker else f"{crc32(' '.join(sorted(inputs.keys() & internal)).encode()):08x}"
 
     @property
     def subscription(self) -> list[str]:
@@ -61,7 +70,8 @@ class TaskAssignor:
 
     def client_id(self, given: str) -> str:
         sole = "" if self.sole_partition is None else f"{SOLE_MARK}{self.sole_partition}"
-        return f"{given}{ANCHOR_MARK}{self.anchor}{sole}" if self.anchor else given
+        steps = self._steps and STEPS_MARK + self._steps
+        return f"{given}{steps}{ANCHOR_MARK}{self.anchor}{sole}" if self.anchor else given
 
     def tasks(self, assigned: Iterable[Partition]) -> list[Partition]:
         """Return the tasks that the owner of these assigned partitions must run."""
@@ -79,21 +89,29 @@ class TaskAssignor:
         ]
 
     def check(self, members: Iterable[MemberDescription]) -> None:
-        """Raise KafkaError if another group member uses a different topic's partitions to assign the tasks.
+        """Raise KafkaError if another group member divides the tasks differently, or has other tasks.
 
-        Two such members could run the same task. Each new member checks the members that are already in the group.
+        Two such members could run the same task, or lose records. Each new member checks the members that are already
+        in the group.
         """
         for member in members:
+            host = member.host.removeprefix("/")
             if member.sole_partition != self.sole_partition:
                 raise KafkaError(
                     ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
-                    f"the process at {member.host} has another value of moldau.consistent, or knows another number of "
+                    f"the process at {host} has another value of moldau.consistent, or knows another number of "
                     "partitions: waiting until all such processes have stopped",
                 )
             if (other := member.anchor) != self.anchor:
                 theirs, ours = (f"the partitions of {topic or 'each topic'}" for topic in (other, self.anchor))
                 raise KafkaError(
                     ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
-                    f"the process at {member.host} divides the tasks by {theirs}, but this process uses {ours}: "
+                    f"the process at {host} divides the tasks by {theirs}, but this process uses {ours}: "
                     "waiting until all processes of the program's other version have stopped",
+                )
+            if member.steps not in ("", self._steps):
+                raise KafkaError(
+                    ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
+                    f"the process at {host} runs a version of the program with other stateful steps: waiting until all "
+                    "processes of that version have stopped",
                 )

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 NOT_JOINED = "it has not joined its consumer group yet"
 REBUILDING = "it is rebuilding its state, and takes over when the program's other processes have stopped"
-BLOCKED = "it cannot start; its log and /status say why"
+BLOCKED = "it is waiting or retrying; its log and /status say why"
 RESTORING = "it is restoring its state"
 REBALANCING = "its consumer group is rebalancing"
 NO_DESCRIPTION = "it cannot describe its consumer group"

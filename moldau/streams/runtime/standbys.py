@@ -24,7 +24,7 @@ from moldau.client.pipeline.reports import RestoreProgress
 from moldau.core.base.errors import CorruptData, KafkaError
 from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.engine.standby_store import StandbyStore
-from moldau.streams.errors import StateMismatch
+from moldau.streams.errors import SpillCorrupt, StateMismatch
 from moldau.streams.runtime.state_restorer import BATCH_RECORDS, RestoreDisplay, decoded, pieces, restore_points
 from moldau.streams.runtime.worker_context import WorkerContext
 from moldau.streams.state.changelog import Changelog
@@ -65,7 +65,8 @@ class Standbys:
         self._unidentified: set[Partition] = set()  # the standbys whose last record must be looked up
         self._dropped_s: dict[Partition, float] = {}
         self._reader = self._new_reader()
-        self._checked_interruptions = 0
+        self._interruptions = 0  # those of the reader, as last seen
+        self._needs_check = False  # whether the changelogs may have lost records since they were checked
         self._due_s = 0.0
         self._called_s = time.monotonic()  # when `follow` last returned
 
@@ -108,7 +109,7 @@ class Standbys:
                 self._due_s = time.monotonic() + _RETRY_S
                 self._reader.close()
                 self._reader = self._new_reader()
-                self._checked_interruptions = -1
+                self._needs_check = True
         self._called_s = time.monotonic()
 
     def _follow_until(self, logs: Collection[Partition], deadline_s: float) -> bool:
@@ -166,6 +167,8 @@ class Standbys:
                     store.replica.load_snapshot(saved)
                 except StateMismatch as error:
                     self._drop(log, error.reason)
+                except SpillCorrupt as error:
+                    self._drop(log, str(error))
 
     def _read_to_end(self, logs: Collection[Partition], poll: Callable[[], None], *, with_open: bool) -> None:
         """Read up to the current end offsets. `with_open` also waits for the transactions that are open now."""
@@ -204,11 +207,14 @@ class Standbys:
         except OffsetOutOfRange as gone:
             self._drop(gone.key, f"its changelog has no offset {gone.offset}")
             return False
-        if self._checked_interruptions != reader.interruptions and not reader.problem:
-            self._check(list(self._standbys))
-            self._checked_interruptions = reader.interruptions
-        if self._checked_interruptions != reader.interruptions:
+        if self._interruptions != reader.interruptions:
+            self._interruptions = reader.interruptions
+            self._needs_check = True
+            reader.forget(offsets)  # so that `drained` shows when the brokers respond again
             return False
+        if self._needs_check and (parts or reader.drained()):
+            self._check(list(self._standbys))
+            self._needs_check = False
         for part in parts:
             self._apply(part)
         for log in reader.drained() & self._standbys.keys():

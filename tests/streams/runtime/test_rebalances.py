@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -46,9 +47,12 @@ class Running:
         joins: bool = False,
         keep_state: bool = False,
         copies: bool = False,
+        deduplicates: bool = False,
     ) -> None:
         self.app = App("test")
         words = self.app.stream("words", value=str)
+        if deduplicates:
+            words = words.deduplicate("value", within=timedelta(hours=1))
         if joins:
             words = words.join(self.app.table("lengths", value=int), on="value", prefix="length_")
         (words.group_by_key() if by_key else words.group_by("value")).aggregate("counts", n=count())

@@ -113,6 +113,23 @@ def test_a_consistent_process_is_warm_by_default(settings, connection, restored)
     assert (restored, second.failures) == ([], [])
 
 
+@pytest.mark.parametrize("settings", [{}, STANDBY], ids=["cold", "warm"])
+def test_a_version_without_a_step_waits_for_the_version_that_has_it(settings, connection, restored):
+    """The old version would send records to partitions of that step which nobody reads."""
+    make_topic(connection.bootstrap, "words", 4)
+    with running(connection, deduplicates=True) as old:
+        write_words(connection.bootstrap)
+        wait_until(lambda: old.total == 20)
+        restored.clear()
+        with running(connection.with_settings(settings), keep_state=True) as new:
+            wait_until(lambda: (problem := new.worker.problem) and "other stateful steps" in problem.message)
+            produce(connection.bootstrap, "words", [ProducerRecord(f"x{at}", key=f"x{at}") for at in range(30)])
+            wait_until(lambda: old.total == 50)
+            old.stopping.request()
+            wait_until(lambda: new.total == 50)
+    assert bool(restored) != bool(settings)
+
+
 class Follower:
     """The standbys of a process that never joins. `run` is another process, which writes the changelog."""
 
@@ -169,6 +186,17 @@ def test_a_standby_is_not_used_after_the_broker_went_back_to_a_disk_snapshot(fol
                 wait_until(lambda: follower.standbys.follow(()) or "is dropped" in caplog.text)
             assert follower.take_over() is None
     assert "its changelog has lost records" in caplog.text
+
+
+def test_an_idle_standby_is_kept_through_a_restart_of_the_broker(tmp_path):
+    with ExitStack() as stack:
+        node = Node(tmp_path, stack)
+        with closing(Follower(node.connection.with_settings({"moldau.snapshot.interval.ms": "0"}))) as follower:
+            wait_until(lambda: follower.standbys._read([LOG]))
+            node.start("data")
+            wait_until(lambda: not follower.standbys._read([LOG]))
+            wait_until(lambda: follower.standbys._read([LOG]), "it has caught up again")
+            assert follower.take_over() == [5] * 20
 
 
 def test_a_standby_of_a_recreated_changelog_is_not_used(connection, caplog):

@@ -230,9 +230,9 @@ class ClusterStorage:
         return planned_partitions(self._cluster, self._plan, replaced)
 
     @contextmanager
-    def exclusive(self, is_needed: Callable[[], bool]) -> Iterator[None]:
+    def exclusive(self, is_needed: Callable[[], bool], purpose: str) -> Iterator[None]:
         """Hold the lock that keeps the stream program's other processes from running."""
-        with self._lock.held(is_needed):
+        with self._lock.held(is_needed, purpose):
             self._is_exclusive = True
             try:
                 yield

@@ -46,14 +46,14 @@ class GroupLock:
         self.consumer: Consumer  # set while the lock is held
 
     @contextmanager
-    def held(self, is_needed: Callable[[], bool]) -> Iterator[None]:
+    def held(self, is_needed: Callable[[], bool], purpose: str) -> Iterator[None]:
         """Wait until the group is empty, and hold the lock during the block.
 
         If `is_needed` returns false during the wait, the block runs without the lock. This happens if another process
         has finished the same rebuild and is now running the program. Raise ProgramIsRunning after the timeout, and
-        RebuildInterrupted after a stop request.
+        RebuildInterrupted after a stop request. `purpose` names in messages what needs the lock.
         """
-        while self._await_empty_group(is_needed):
+        while self._await_empty_group(is_needed, purpose):
             with self._joined():
                 if list(self._members()) == [self._member]:
                     yield
@@ -77,13 +77,13 @@ class GroupLock:
         except NotFound:
             return {}
 
-    def _await_empty_group(self, is_needed: Callable[[], bool]) -> bool:
+    def _await_empty_group(self, is_needed: Callable[[], bool], purpose: str) -> bool:
         """Wait until the group has no members. Return False if the lock is no longer needed."""
         began_s = time.monotonic()
         warnings = LogLimiter(logger)
         while (members := self._members()) and not self._stopping.is_requested:
             warnings.warn(
-                "the rebuild waits until the other processes of %s have stopped, and then takes over", self._app
+                "%s waits until the other processes of %s have stopped, and then takes over", purpose, self._app
             )
             if not is_needed():
                 return False
@@ -91,7 +91,7 @@ class GroupLock:
                 began_s = time.monotonic()
             if time.monotonic() - began_s > self._wait_s:
                 raise ProgramIsRunning(
-                    f"the rebuild cannot take over while {self._app} runs ({len(members)} processes). Nothing was "
+                    f"{purpose} cannot take over while {self._app} runs ({len(members)} processes). Nothing was "
                     "changed: stop them and repeat this command to continue, or increase moldau.rebuild.wait.ms"
                 )
             self._stopping.wait(0.5)

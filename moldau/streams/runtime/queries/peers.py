@@ -208,6 +208,9 @@ class QueryPeers:
             raise _failed(
                 member, address, "it has rejected the signature, as it does after a restart; retry in a moment"
             )
+        if status == 404:
+            reason = "it does not know the table. If it runs another version of the program, retry after the deployment"
+            raise _failed(member, address, f"{reason}. Otherwise start {_ADDRESS_ADVICE}")
         reason = f"HTTP {status}" if response is None else "another process listens there"
         raise _failed(member, address, f"{reason}. Start {_ADDRESS_ADVICE}. After a restart, just retry in a moment")
 
