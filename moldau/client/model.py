@@ -17,8 +17,6 @@ Address = tuple[str, int]
 # into its client id.
 ANCHOR_MARK = "+anchor="
 SOLE_MARK = "*"  # follows the topic, with a partition whose owner does all the work
-STEPS_MARK = "+steps="  # precedes the anchor, with a hash of the program's internal input topics
-_STEPS = re.compile(rf"{re.escape(STEPS_MARK)}(\w+)(?={re.escape(ANCHOR_MARK)})")
 _ANCHOR = re.compile(rf"{re.escape(ANCHOR_MARK)}([^@+]+)@[^@]*$")
 # The client id prefix of Connect workers. They never read their assigned partitions, so they have no lag.
 CONNECT_WORKER = "moldau-connect-worker-"
@@ -145,20 +143,14 @@ class MemberDescription:
         return int(number) if number.isdecimal() and len(number) < 10 else None
 
     @property
-    def steps(self) -> str:
-        """A hash of the internal topics that a stream program reads. It is "" if the client id has none."""
-        match = _STEPS.search(self.client_id)
-        return match[1] if match else ""
-
-    @property
     def _announced(self) -> str:
         match = _ANCHOR.search(self.client_id) if ANCHOR_MARK in self.client_id else None
         return match[1] if match else ""
 
     @property
     def label(self) -> str:
-        """The client id for display, without the marks that a stream program adds to it."""
-        return _STEPS.sub("", self.client_id).replace(f"{ANCHOR_MARK}{self._announced}@", "@").removesuffix("@")
+        """The client id for display, without the `+anchor=TOPIC` that a stream program adds to it."""
+        return self.client_id.replace(f"{ANCHOR_MARK}{self._announced}@", "@").removesuffix("@")
 
     def reads(self, topic: str, partition: int) -> bool:
         """Return whether the member reads a partition of one of its group's topics.

@@ -141,6 +141,11 @@ class Comparison:
             later = set() if root.has_event_time else graph.after([receiver])
             self.stages |= {step: _OUTDATED for step in graph.stages if step in later}
             self.outputs |= {topic: _OUTDATED for topic in graph.sinks if later.intersection(graph.table_sinks(topic))}
+        if (stranded := self._stranded_records()) is not None:
+            self.stages = {step: stranded.including(change) for step, change in self.stages.items()}
+            self.outputs |= {
+                topic: stranded for topic in self._after_removed() if topic not in self.changed(Severity.MEANING)[1]
+            }
         self.stages = {step: self._without_risk(change, [step], []) for step, change in self.stages.items()}
         self.outputs = {topic: self._without_risk(change, [], [topic]) for topic, change in self.outputs.items()}
         repaired_epoch = self.saved.forced_epoch if self.saved else 0
@@ -168,6 +173,16 @@ class Comparison:
         """Return the stages (steps with internal topics) and outputs whose differences have at least this severity."""
         stages = [step for step, difference in self.stages.items() if difference.severity >= severity]
         return stages, [topic for topic, difference in self.outputs.items() if difference.severity >= severity]
+
+    @property
+    def excludes_old_version(self) -> bool:
+        """Whether the stored version must have stopped before this one is stored and runs.
+
+        The old version cannot read rows with other columns. If the versions read different internal topics, nobody
+        would read the records that one writes to a partition which the other owns.
+        """
+        changed = () if self.saved is None else self.stored.topics ^ self.current.topics
+        return bool(self.column_edits) or not all(topic.endswith("-changelog") for topic in changed)
 
     def at_least(self, severity: Severity, without: Collection[Step | str] = ()) -> dict[str, Difference]:
         """Return the differences of at least `severity`, keyed by "step NAME" or "output TOPIC"."""
@@ -215,7 +230,7 @@ class Comparison:
             retired,
             # Count an edit of an aggregation's columns as a rebuild. Processes that still use the old columns then
             # cannot join the group.
-            self.stored.rebuilds + bool(self.column_edits),
+            self.stored.rebuilds + self.excludes_old_version,
             output_ids=self._output_ids | ids,
             legacy_offsets=legacy_offsets if self.graph.plan.sql_stages or self.graph.created_streams else None,
             sent=self.current.sent,
@@ -528,7 +543,7 @@ class Comparison:
 
         Return None if it would miss nothing.
         """
-        if any(map(self._storage.has_records, self._existing.intersection(topics_of(stage), self.stored.retired))):
+        if self._existing.intersection(topics_of(stage), self.stored.retired):
             return Difference(Severity.UNUSABLE, "it was removed and added again, so its state is outdated")
         if isinstance(stage, JoinPlan):
             topic = stage.what.table.topic
@@ -553,6 +568,23 @@ class Comparison:
                 return Difference(Severity.MEANING, reason, _DROPPED)
         return None
 
+    def _stranded_records(self) -> Difference | None:
+        """Return what the changed steps would miss, if a removed step's repartition topic has unread records.
+
+        The records of a program that still runs do not count, because the comparison is repeated after it has stopped.
+        """
+        for name in sorted(self.stored.stages.keys() - self.current.stages):
+            removed = set(self.stored.stages[name].topics) - self.current.topics
+            topics = self._storage.existing([topic for topic in removed if topic.endswith("-repartition")])
+            if topics and not self._storage.is_running() and self.has_unread_records(topics):
+                return _waiting_in(name)
+        return None
+
+    def _after_removed(self) -> list[str]:
+        """Return the outputs that used to get their records through a step that was removed."""
+        kept = ((topic, output) for topic, output in self.stored.outputs.items() if topic in self.graph.sinks)
+        return [topic for topic, output in kept if not self.current.stages.keys() >= set(output.stages)]
+
     def _of_output(self, topic: str) -> Difference | None:
         """Return how an output differs from what the earlier version has written."""
         stored = self.stored.outputs.get(topic, StoredOutput())
@@ -562,8 +594,7 @@ class Comparison:
             return _UNFINISHED
         for name in stored.stages if new is None else ():
             if name not in self.current.stages and self._may_hold_records(name):
-                reason = f"it would miss the records that wait in the removed step {name}"
-                return Difference(Severity.MEANING, reason, _DROPPED)
+                return _waiting_in(name)
         if topic not in self.stored.outputs and current.logic and self.has_read(self.graph.sinks[topic]):
             loss = "it gets only the results of later records"
             return Difference(Severity.MEANING, "it is new, and would miss the records already read", loss)
@@ -680,3 +711,7 @@ def _may_start_empty(step: Step) -> bool:
     return (
         isinstance(step.what, OperatorNode) and step.what.may_start_empty and not stored_metadata(step) - {EVERYTHING}
     )
+
+
+def _waiting_in(name: str) -> Difference:
+    return Difference(Severity.MEANING, f"it would miss the records that wait in the removed step {name}", _DROPPED)

@@ -71,11 +71,9 @@ class ProgramEditor:
         self._log_decision(first, decision, storage, mode)
         comparison = self._rebuild(decision, storage, mode, resources)
         with ExitStack() as stack:
-            # Make sure that the program's earlier version has stopped, because it cannot read rows with the new
-            # columns.
-            if comparison.column_edits:
-                lock = storage.exclusive(lambda: bool(self.compare(storage).column_edits), "the edit of aggregates")
-                stack.enter_context(lock)
+            if comparison.excludes_old_version:
+                stack.enter_context(storage.exclusive(lambda: self.compare(storage).excludes_old_version, "the edit"))
+                # Decide again, because the old version may have left records in a step that this one lacks.
                 decision = Decision(self.compare(storage), storage, mode if keeps else OnEdit.STOP, resources)
                 comparison = decision.comparison
             manifest = comparison.accepted(self.graph.stages, self.graph.sinks) if keeps else comparison.accepted()

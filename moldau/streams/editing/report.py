@@ -58,15 +58,11 @@ def edit_report(comparison: Comparison, storage: ProgramStorage, resources: Repl
             if outputs := sorted(scope.outputs):
                 notes.append(f"With ACLs, the rebuild needs read access to {', '.join(outputs)}.")
         notes += [f"With --rebuild: {warning}." for warning in warnings]
-    if comparison.column_edits or _has_other_steps(comparison):
+    if comparison.excludes_old_version:
         advice.append("It does not share the work with the old version, and takes over when that has stopped.")
+    elif comparison.saved is not None and comparison.stored.inputs.keys() != set(comparison.graph.input_topics):
+        advice.append("It has other inputs, so it may wait until the old version has stopped.")
     return EditReport([*_step_rows(comparison, scope), *_output_rows(comparison, scope)], notes + advice)
-
-
-def _has_other_steps(comparison: Comparison) -> bool:
-    """Return whether the edit adds or removes an internal topic that tasks read."""
-    changed = comparison.stored.topics ^ comparison.current.topics
-    return comparison.saved is not None and not all(topic.endswith("-changelog") for topic in changed)
 
 
 def _plain_start(decision: Decision) -> str:

@@ -9,10 +9,7 @@ The broker fences offset commits by the member's generation, even for topics tha
 the broker cannot detect that members with different anchors would run the same tasks. So each member names its anchor
 in its client id. A new member waits while any other member has a different anchor:
 
-    client.id  moldau+steps=5d41402a+anchor=orders@10.0.0.5:8084
-
-It also waits while another member has other internal topics, of which `steps` is a hash. Nobody would read the records
-that one version writes to a partition whose number the other version owns. Releases before 0.7 announce no hash.
+    client.id  moldau+anchor=orders@10.0.0.5:8084
 
 With `moldau.consistent=true`, the owner of the anchor's last partition runs all tasks, because the sticky assignor
 moves the lowest partitions to a new member. The client id then names that partition, as in `orders*11`.
@@ -20,10 +17,9 @@ moves the lowest partitions to a new member. The client id then names that parti
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
-from zlib import crc32
+from collections.abc import Iterable, Mapping
 
-from moldau.client.model import ANCHOR_MARK, SOLE_MARK, STEPS_MARK, MemberDescription
+from moldau.client.model import ANCHOR_MARK, SOLE_MARK, MemberDescription
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError
 
 STRATEGY = "partition.assignment.strategy"
@@ -47,13 +43,10 @@ class TaskAssignor:
     """Chooses the topics to subscribe to, and maps the assigned partitions to tasks.
 
     `inputs` has the partition count of each topic with tasks. `anchor` is the only topic that the group assigns, or ""
-    if it assigns all topics. With `has_sole_worker`, one member gets all tasks. `internal` has the program's own
-    topics.
+    if it assigns all topics. With `has_sole_worker`, one member gets all tasks.
     """
 
-    def __init__(
-        self, strategy: str, inputs: Mapping[str, int], *, has_sole_worker: bool = False, internal: Collection[str] = ()
-    ) -> None:
+    def __init__(self, strategy: str, inputs: Mapping[str, int], *, has_sole_worker: bool = False) -> None:
         self.strategy = strategy
         self.is_cooperative = strategy == COOPERATIVE
         self.anchor = (
@@ -61,8 +54,6 @@ class TaskAssignor:
         )
         self.sole_partition = inputs[self.anchor] - 1 if has_sole_worker else None
         self._inputs = inputs
-        # A sole worker reads all that it writes, so its version may differ from that of its spares.
-        self._steps = "" if has_sole_worker else f"{crc32(' '.join(sorted(inputs.keys() & internal)).encode()):08x}"
 
     @property
     def subscription(self) -> list[str]:
@@ -70,8 +61,7 @@ class TaskAssignor:
 
     def client_id(self, given: str) -> str:
         sole = "" if self.sole_partition is None else f"{SOLE_MARK}{self.sole_partition}"
-        steps = self._steps and STEPS_MARK + self._steps
-        return f"{given}{steps}{ANCHOR_MARK}{self.anchor}{sole}" if self.anchor else given
+        return f"{given}{ANCHOR_MARK}{self.anchor}{sole}" if self.anchor else given
 
     def tasks(self, assigned: Iterable[Partition]) -> list[Partition]:
         """Return the tasks that the owner of these assigned partitions must run."""
@@ -89,10 +79,9 @@ class TaskAssignor:
         ]
 
     def check(self, members: Iterable[MemberDescription]) -> None:
-        """Raise KafkaError if another group member divides the tasks differently, or has other tasks.
+        """Raise KafkaError if another group member uses a different topic's partitions to assign the tasks.
 
-        Two such members could run the same task, or lose records. Each new member checks the members that are already
-        in the group.
+        Two such members could run the same task. Each new member checks the members that are already in the group.
         """
         for member in members:
             host = member.host.removeprefix("/")
@@ -108,10 +97,4 @@ class TaskAssignor:
                     ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
                     f"the process at {host} divides the tasks by {theirs}, but this process uses {ours}: "
                     "waiting until all processes of the program's other version have stopped",
-                )
-            if member.steps not in ("", self._steps):
-                raise KafkaError(
-                    ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
-                    f"the process at {host} runs a version of the program with other stateful steps: waiting until all "
-                    "processes of that version have stopped",
                 )

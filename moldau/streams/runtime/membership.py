@@ -202,12 +202,10 @@ class GroupMembership:
             start.run(self._standbys, report=partial(setattr, self, "problem"))
             if self._worker.stopping.is_requested:
                 return
-        # Joining in vain would disturb the others, and make the views of a process that works alone inconsistent. A
-        # killed predecessor is still a member, and is removed only after the join.
-        if self._assignor.anchor and not self._identity.predecessor:
-            # A member without an anchor may have another strategy. The join then fails, and names that cause.
-            is_sole = self._assignor.sole_partition is not None
-            self._assignor.check(member for member in self._members() if member.anchor or is_sole)
+        # Joining would take partitions from a process that works alone, and so make its views inconsistent. A killed
+        # predecessor is still a member, and is removed only after the join.
+        if self._assignor.sole_partition is not None and not self._identity.predecessor:
+            self._assignor.check(self._members())
         topics = self._assignor.subscription
         self._consumer.subscribe(topics, on_assign=self._assign, on_revoke=self._revoke, on_lost=self._lose)
 

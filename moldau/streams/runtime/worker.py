@@ -217,9 +217,7 @@ class StreamWorker(WorkerContext):
             self.connection.settings,
         )
         inputs = {topic: partitions[topic] for topic in self.plan.inputs}
-        assignor = TaskAssignor(
-            self._strategy, inputs, has_sole_worker=self.options.is_consistent, internal=self.plan.internal_topics
-        )
+        assignor = TaskAssignor(self._strategy, inputs, has_sole_worker=self.options.is_consistent)
         session = WorkerSession(self, identity, assignor)
         session.forced_epoch = self.edits.forced_epoch
         session.group.confirm_state = partial(self.edits.joined, identity.transactional_id)

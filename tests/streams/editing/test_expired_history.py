@@ -96,9 +96,13 @@ def test_code_that_has_run_starts_although_it_cannot_be_rebuilt(caplog):
         (
             totals(),
             totals(cents=sum("cents")),
-            ["does not start", "not possible", "--keep-state`. Then", "deletes all"],
+            ["does not start", "not possible", "--keep-state`. Then", "deletes all", "does not share the work"],
         ),
-        (totals(), large(0), ["does not start", "A rebuild is not possible", "one at a time", "deletes all state"]),
+        (
+            totals(),
+            large(0),
+            ["does not start", "A rebuild is not possible", "one at a time", "deletes all state", "does not share"],
+        ),
     ],
 )
 def test_the_diff_offers_only_options_that_work(before, after, phrases):

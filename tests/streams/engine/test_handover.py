@@ -9,6 +9,7 @@ import pytest
 from moldau.streams import App, col, count, max, sum
 from moldau.streams.engine.stages import operator_stage
 from moldau.streams.operators.latest_rows import LatestRows
+from moldau.streams.state.slotted_map import SLOT_PREFIX
 from moldau.streams.testing import TestDriver
 
 
@@ -95,6 +96,11 @@ def test_one_run_for_all_partitions_leaves_each_partition_as_its_own_run_would(s
         driver.run()
         topics = [*driver._plan.changelogs, "regions", "prices", "amounts"]
         latest = {(topic, row.partition, row.key): row.value for topic in topics for row in driver.read(topic)}
+        # The order of the writes decides which slot an entry gets, so name it by its own key.
+        for topic, partition, key in [place for place in latest if place[0] in driver._plan.changelogs]:
+            if key.startswith(SLOT_PREFIX) and (record := latest.pop((topic, partition, key))):
+                key_end = 4 + int.from_bytes(record[:4])
+                latest[topic, partition, record[4:key_end]] = record
         # The rows of a join's page are in the order of their arrival.
         return {place: sorted(value) for place, value in latest.items() if value and place[2] != b"checkpoint"}
 

@@ -17,7 +17,9 @@ from moldau.client.config import Connection
 from moldau.client.groups.group_admin import CLASSIC, describe_group
 from moldau.client.pipeline.reports import Guarantee, weakest_consistency
 from moldau.streams import App, col, count
+from moldau.streams.editing.errors import ProgramChanged
 from moldau.streams.engine.engine import StreamEngine
+from moldau.streams.engine.handover import Handover
 from moldau.streams.errors import KeysMoved
 from moldau.streams.runtime import membership
 from moldau.streams.runtime.assignors import STRATEGY
@@ -382,3 +384,36 @@ def test_an_idle_program_renews_its_offsets(tmp_path: Path, monkeypatch: pytest.
         with running(Connection.build(address, "")):
             wait_until(lambda: len(renewed) >= 5)
     assert renewed[-1] == {"words", "test-counts-repartition"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("ending", ["takes over", "is abandoned", "finds records"])
+def test_a_version_without_a_step_changes_nothing_until_the_old_version_has_stopped(
+    ending, tmp_path, caplog, monkeypatch
+):
+    """The old version would send records to partitions of that step which nobody reads."""
+    with small_broker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        connection = Connection.build(address, "", overrides=QUICK)
+        make_topic(address, "words", 4)
+        with running(connection, deduplicates=True) as old:
+            write_words(address)
+            wait_until(lambda: old.total == 20)
+            with running(connection) as new:
+                wait_until(lambda: "the edit waits until the other processes of test have stopped" in caplog.text)
+                if ending == "finds records":  # The step is not ready, so its records stay in its topic.
+                    monkeypatch.setattr(StreamEngine, "ready", lambda _, topic, _partition: topic == "words")
+                    monkeypatch.setattr(Handover, "local", lambda *_: set())
+                produce(address, "words", [ProducerRecord(f"x{at}", key=f"x{at}") for at in range(30)])
+                wait_until(lambda: old.worker.session.fed["words"] == 130)
+                if ending != "finds records":
+                    wait_until(lambda: old.total == 50)
+                if ending != "is abandoned":
+                    old.stopping.request()
+                    wait_until(lambda: new.failures or new.total == 50)
+        assert list(map(type, new.failures)) == [ProgramChanged] * (ending == "finds records")
+        if ending != "takes over":
+            monkeypatch.undo()
+            with running(connection, deduplicates=True) as again:
+                wait_until(lambda: again.failures or again.total == 50)
+            assert not again.failures

@@ -113,23 +113,6 @@ def test_a_consistent_process_is_warm_by_default(settings, connection, restored)
     assert (restored, second.failures) == ([], [])
 
 
-@pytest.mark.parametrize("settings", [{}, STANDBY], ids=["cold", "warm"])
-def test_a_version_without_a_step_waits_for_the_version_that_has_it(settings, connection, restored):
-    """The old version would send records to partitions of that step which nobody reads."""
-    make_topic(connection.bootstrap, "words", 4)
-    with running(connection, deduplicates=True) as old:
-        write_words(connection.bootstrap)
-        wait_until(lambda: old.total == 20)
-        restored.clear()
-        with running(connection.with_settings(settings), keep_state=True) as new:
-            wait_until(lambda: (problem := new.worker.problem) and "other stateful steps" in problem.message)
-            produce(connection.bootstrap, "words", [ProducerRecord(f"x{at}", key=f"x{at}") for at in range(30)])
-            wait_until(lambda: old.total == 50)
-            old.stopping.request()
-            wait_until(lambda: new.total == 50)
-    assert bool(restored) != bool(settings)
-
-
 class Follower:
     """The standbys of a process that never joins. `run` is another process, which writes the changelog."""
 
