@@ -189,3 +189,33 @@ def test_the_old_defaults_fail_this_check(name):
     rows, expected, dropped = play(JOBS[name], arrivals("shuffled", random, RECORDS), random, defaults="0.6")
     assert rows != expected
     assert dropped["late"]
+
+
+@pytest.mark.parametrize("name", ["tumbling", "session"])
+def test_a_revoked_task_returns_with_the_state_of_a_restore(name):
+    def contents(process):
+        snapshots = {log: state.snapshot() for log, state in process.engine.states().items()}
+        return {
+            log: (saved.times, Counter(row for frame in saved.frames() for row in frame.rows()))
+            for log, saved in snapshots.items()
+        }
+
+    random = Random(name)
+    group = Group(JOBS[name], random)
+    group.standby_random = random
+    sent = arrivals(next(iter(ORDERS)), random, RECORDS)
+    group.now_ms = sent[0].clock
+    group.deploy("0.7")
+    for arrival in sent:
+        group.send(arrival)
+        group.work(0)
+    (warm,) = group.processes
+    cold = SimulatedProcess(group.plan, group.topics, group.limits, random)
+    for place in list(warm.positions):
+        warm.release(place)
+        warm.acquire(place)
+        cold.acquire(place)
+    assert warm.takeovers
+    assert contents(warm) == contents(cold)
+    cold.close()
+    group.stop(1)
