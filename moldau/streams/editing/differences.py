@@ -228,7 +228,7 @@ class Comparison:
             outputs | self.current.outputs,
             inputs,
             retired,
-            # Count an edit of an aggregation's columns as a rebuild. Processes that still use the old columns then
+            # Count an edit that excludes the old version as a rebuild. Processes that have started as that version then
             # cannot join the group.
             self.stored.rebuilds + self.excludes_old_version,
             output_ids=self._output_ids | ids,

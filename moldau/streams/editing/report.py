@@ -60,7 +60,7 @@ def edit_report(comparison: Comparison, storage: ProgramStorage, resources: Repl
         notes += [f"With --rebuild: {warning}." for warning in warnings]
     if comparison.excludes_old_version:
         advice.append("It does not share the work with the old version, and takes over when that has stopped.")
-    elif comparison.saved is not None and comparison.stored.inputs.keys() != set(comparison.graph.input_topics):
+    elif comparison.stored.inputs and comparison.stored.inputs.keys() != set(comparison.graph.input_topics):
         advice.append("It has other inputs, so it may wait until the old version has stopped.")
     return EditReport([*_step_rows(comparison, scope), *_output_rows(comparison, scope)], notes + advice)
 

@@ -296,3 +296,12 @@ def test_a_rebuild_warns_of_a_new_table_whose_rows_have_expired():
     assert "new table banks" not in " ".join(diff(driver, app).notes)
     with expired(START + 1, ["banks"]):
         assert "new table banks" in " ".join(diff(driver, app).notes)
+
+
+def test_the_diff_says_that_a_new_input_may_wait_for_the_old_version():
+    driver = started(totals())
+    driver.restart(totals())  # The driver's first manifest has no inputs.
+    assert diff(driver, totals()).notes == ["The program starts as it is."]
+    app = totals()
+    app.stream("other").to("copy")
+    assert "may wait until the old version has stopped" in diff(driver, app).notes[-1]
