@@ -1,6 +1,7 @@
 """The longest wait for a result while a second process joins, stops, returns and is killed.
 
-One side has standbys, and the other restores the state. Each process has a state directory of its own, as on two hosts.
+One side has standbys. The other restores the state: from the changelog for the join, and otherwise mostly from
+snapshots. Each process has a state directory of its own, as on two hosts.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from tests.support.wire.topic_admin import make_topic
 
 SESSION_TIMEOUT_S = 9.0  # the default of stream programs
 _EVENTS = ("join", "orderly stop", "return")
-_PEER = "a restore from the changelog"
+_PEER = "no standbys"
 _SETTLE_S = 2.0
 
 
