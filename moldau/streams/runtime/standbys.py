@@ -59,8 +59,11 @@ class Standbys:
         self._snapshots = worker.snapshots
         self._tombstones_ms = cache(worker.snapshots.tombstones_ms)
         self._engine = engine
-        self._tasks = [(topic, at) for topic in engine.plan.inputs for at in range(engine.partitions[topic])]
-        self._logs = {task: [(log, task[1]) for log in engine.logs(task[0])] for task in self._tasks}
+        self._logs = {  # the changelog partitions of each task
+            (topic, at): [(log, at) for log in engine.logs(topic)]
+            for topic in engine.plan.inputs
+            for at in range(engine.partitions[topic])
+        }
         self._standbys: dict[Partition, _Standby] = {}
         self._unidentified: set[Partition] = set()  # the standbys whose last record must be looked up
         self._dropped_s: dict[Partition, float] = {}
@@ -80,7 +83,7 @@ class Standbys:
 
     def catch_up(self, poll: Callable[[], None]) -> None:
         """Load the state of all tasks, until little is left to read. `poll` is called often, and may raise."""
-        logs = self._logs_of(self._tasks)
+        logs = self._logs_of(self._logs)
         began_s = time.monotonic()
         self._start(logs, poll)
         took_s = math.inf
@@ -100,7 +103,7 @@ class Standbys:
         """
         now_s = time.monotonic()
         if now_s >= self._due_s:
-            logs = self._logs_of(task for task in self._tasks if task not in running)
+            logs = self._logs_of(task for task in self._logs if task not in running)
             try:
                 is_current = self._follow_until(logs, now_s + min(now_s - self._called_s, _INTERVAL_S))
                 self._due_s = now_s + _INTERVAL_S if is_current else now_s
@@ -239,7 +242,7 @@ class Standbys:
         standby.last = identity_at(part, part.next_position - 1)
 
     def _prepare(self, log: Partition) -> None:
-        """Do now what would delay the start of a task."""
+        """Build a standby's indexes and check its types, so that a takeover need not. Drop it on a mismatch."""
         standby = self._standbys[log]
         if not standby.is_prepared:
             standby.is_prepared = True
