@@ -175,14 +175,21 @@ class Comparison:
         return stages, [topic for topic, difference in self.outputs.items() if difference.severity >= severity]
 
     @property
+    def changed_topics(self) -> set[str]:
+        """The internal topics, other than changelogs, that the edit adds or removes."""
+        changed = () if self.saved is None else self.stored.topics ^ self.current.topics
+        return {topic for topic in changed if not topic.endswith("-changelog")}
+
+    @property
     def excludes_old_version(self) -> bool:
         """Whether the stored version must have stopped before this one is stored and runs.
 
-        The old version cannot read rows with other columns. If the versions read different internal topics, nobody
-        would read the records that one writes to a partition which the other owns.
+        The old version cannot read rows with other columns. Records that one version writes to a topic which the other
+        lacks can stay unread: always after a removed step, and after an added one if the deployment is abandoned.
         """
-        changed = () if self.saved is None else self.stored.topics ^ self.current.topics
-        return bool(self.column_edits) or not all(topic.endswith("-changelog") for topic in changed)
+        changed = self.changed_topics
+        loses_records = not changed <= self.current.topics and bool(self.stages or self._after_removed())
+        return bool(self.column_edits) or loses_records or (bool(changed) and self.graph.plan.awaits_old_version)
 
     def at_least(self, severity: Severity, without: Collection[Step | str] = ()) -> dict[str, Difference]:
         """Return the differences of at least `severity`, keyed by "step NAME" or "output TOPIC"."""

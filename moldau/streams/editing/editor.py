@@ -76,6 +76,11 @@ class ProgramEditor:
                 # Decide again, because the old version may have left records in a step that this one lacks.
                 decision = Decision(self.compare(storage), storage, mode if keeps else OnEdit.STOP, resources)
                 comparison = decision.comparison
+            elif comparison.changed_topics - comparison.stored.topics and storage.is_running():
+                logger.warning(
+                    "this version adds a step while the old one runs. If you stop it before the old one, records in "
+                    "that step are lost. With moldau.await.old.version=true, it waits for the old version instead"
+                )
             manifest = comparison.accepted(self.graph.stages, self.graph.sinks) if keeps else comparison.accepted()
             needs_manifest = comparison.saved is not None or self.graph.stages or self.graph.plan.created_outputs
             if (needs_manifest or comparison.is_torn) and manifest != comparison.saved:

@@ -19,6 +19,7 @@ from moldau.worker.listener import ListenerSecurity
 COMMIT_INTERVAL_MS = 100  # the default of Kafka Streams with exactly_once_v2
 CONSISTENT = "moldau.consistent"
 STANDBY = "moldau.standby"
+AWAIT_OLD_VERSION = "moldau.await.old.version"
 _KAFKA_STANDBY = "num.standby.replicas"
 DEAD_LETTER_TIME = "moldau.dead.letters.timestamp"
 
@@ -42,6 +43,12 @@ class StreamsConfig(TimeRules):
         False,
         doc="Whether a process also keeps the state of the other processes, and loads it before it joins them. Results "
         "then continue during a deployment. With `moldau.consistent=true`, the default is `true`.",
+    )
+    awaits_old_version: bool = option(
+        AWAIT_OLD_VERSION,
+        False,
+        doc="Whether a version that adds a step with a repartition topic waits until the old version has stopped. It "
+        "can then be abandoned without losing records. If you set `moldau.standby=true`, the default is `true`.",
     )
     start_position: str = option(
         SETTING,
@@ -202,6 +209,8 @@ def split_settings(connection: Connection) -> tuple[StreamsConfig, Connection]:
         )
     rows = table(StreamsConfig)
     own = {key: value for key, value in connection.settings.items() if key in rows}
+    if STANDBY in own:
+        own.setdefault(AWAIT_OLD_VERSION, own[STANDBY])
     if CONSISTENT in own:
         own.setdefault(STANDBY, own[CONSISTENT])
     others = {

@@ -33,6 +33,7 @@ class ProgramContext:
         plan.use_time_rules(self.options)
         plan.rounding.setting = self.options.rounding
         plan.view_forms.starts_direct = self.options.direct_views
+        plan.awaits_old_version = self.options.awaits_old_version
         self.stopping = stopping
         self.once = once
         wait_s = self.options.registry_wait_ms / 1000 if once else math.inf

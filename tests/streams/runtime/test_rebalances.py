@@ -417,3 +417,20 @@ def test_a_version_without_a_step_changes_nothing_until_the_old_version_has_stop
             with running(connection, deduplicates=True) as again:
                 wait_until(lambda: again.failures or again.total == 50)
             assert not again.failures
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_standbys", [False, True])
+def test_a_version_with_an_added_step_waits_only_with_the_setting(has_standbys, tmp_path, caplog):
+    with small_broker(tmp_path) as broker:
+        address = f"127.0.0.1:{broker.port}"
+        connection = Connection.build(address, "", overrides=QUICK)
+        make_topic(address, "words", 4)
+        with running(connection) as old:
+            write_words(address)
+            wait_until(lambda: old.total == 100)
+            settings = {"moldau.standby": "true"} if has_standbys else {}
+            with running(connection.with_settings(settings), deduplicates=True, keep_state=True) as new:
+                wait_until(lambda: new.tasks or "the edit waits" in caplog.text)
+                assert bool(new.tasks) != has_standbys
+                assert ("adds a step while the old one runs" in caplog.text) != has_standbys
