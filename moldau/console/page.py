@@ -27,7 +27,7 @@ from moldau.console.monitoring.cluster_monitor import is_allowed_on_cluster, lat
 from moldau.console.site import ConsoleOptions, Site
 from moldau.security.acl import AclOperation
 from moldau.security.tenants.tenant import NAME_SEPARATOR
-from moldau.serialization.masking import TopicMask
+from moldau.serialization.masks.rules import TopicMask
 
 T = TypeVar("T")
 PROBLEMS = "problems"  # the key of `PageContext.problems` in a login's store

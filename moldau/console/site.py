@@ -18,7 +18,7 @@ from moldau.console.auth.sessions import BrowserSessions, ClusterLogin
 from moldau.console.auth.single_sign_on import SingleSignOn
 from moldau.console.logs.limits import LogLimits
 from moldau.console.rendering import filters
-from moldau.serialization.masking import MaskingRules
+from moldau.serialization.masks.rules import MaskingRules
 from moldau.sql.service.limits import SqlLimits
 from moldau.sql.service.queries import QueryService
 

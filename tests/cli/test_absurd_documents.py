@@ -12,7 +12,7 @@ from moldau.core.base.documents import DEPTH_MAX, load_toml
 from moldau.core.base.errors import ConfigError
 from moldau.core.config.sources import read_file
 from moldau.core.log.remote.manifest import Manifest, encode
-from moldau.serialization import masking
+from moldau.serialization.masks import rules as masking
 
 DEEP = "[" * 100_000 + "]" * 100_000
 TOML = {

@@ -11,7 +11,7 @@ from typing import Any
 
 from moldau.client.config import Connection
 from moldau.client.net.user_logins import LoginTarget
-from moldau.serialization.masking import MaskingRules
+from moldau.serialization.masks.rules import MaskingRules
 from moldau.sql.postgres.backend import Backend
 from moldau.sql.postgres.protocol.limits import PortLimits
 from moldau.sql.postgres.protocol.settings import DEFAULTS

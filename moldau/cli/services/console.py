@@ -102,8 +102,8 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
     from moldau.client.net.user_logins import LoginTarget
     from moldau.console.logs.limits import LogLimits
     from moldau.console.site import ConsoleOptions, TenantServices
-    from moldau.serialization.masking import MaskingRules
-    from moldau.serialization.masking import read as read_masking
+    from moldau.serialization.masks.rules import MaskingRules
+    from moldau.serialization.masks.rules import read as read_masking
     from moldau.sql.service.limits import SqlLimits
 
     if flags["with_parent"] and not signal_when_orphaned(flags["with_parent"]):

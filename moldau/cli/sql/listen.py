@@ -85,7 +85,7 @@ def serve(connection: Connection, registry: str, flags: dict[str, Any]) -> None:
     from moldau.cli.common.readiness import notify_ready
     from moldau.client.errors import Unreachable
     from moldau.client.net.user_logins import LoginTarget
-    from moldau.serialization import masking
+    from moldau.serialization.masks import rules as masking
     from moldau.serialization.settings import is_serializer_setting
     from moldau.sql.postgres.backend import Backend
     from moldau.sql.postgres.protocol.settings import DEFAULTS, POSTGRES_DEFAULTS

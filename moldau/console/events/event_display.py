@@ -21,7 +21,7 @@ from moldau.core.protocol.event_records import ID_HEADER
 from moldau.eventstore.events.personal import ENVELOPE
 from moldau.eventstore.logs.log import StoredEvent
 from moldau.eventstore.records import CAUSATION_ID, CORRELATION_ID
-from moldau.serialization.masking import TopicMask
+from moldau.serialization.masks.rules import TopicMask
 
 SHOWN_MAX = 2000  # longer texts are cut to this many characters; the record's own page shows the rest
 _UNREADABLE = (msgspec.MsgspecError, ValueError, RecursionError)

@@ -31,8 +31,8 @@ from moldau.console.services import TIMEOUT_S, registry
 from moldau.console.site import ConsoleOptions
 from moldau.console.sql.messages import ReadableTable
 from moldau.core.base.errors import MoldauError
-from moldau.serialization.masked_paths import FieldPaths, with_renames
-from moldau.serialization.masking import FieldMask, TopicMask, mask_fields
+from moldau.serialization.masks.paths import FieldPaths, with_renames
+from moldau.serialization.masks.rules import FieldMask, TopicMask, mask_fields
 
 # Kafka Connect and Debezium wrap rows in these fields. A masking rule may start with one of them, although a program's
 # table has only the unwrapped fields.

@@ -14,14 +14,14 @@ from moldau.console.records.schema_names import RecordNames, SchemaNames
 from moldau.core.protocol.batch import Record
 from moldau.serialization.errors import InvalidData
 from moldau.serialization.formats import FORMATS, DataFormat
-from moldau.serialization.masked_paths import (
+from moldau.serialization.masks.paths import (
     PERSONAL_ENVELOPE,
     STORE_PREFIXES,
     STREAM_HEADERS,
     masked_by_all_paths,
     with_renames,
 )
-from moldau.serialization.masking import HIDDEN, UNDECODED, FieldMask, TopicMask, apply_rules
+from moldau.serialization.masks.rules import HIDDEN, UNDECODED, FieldMask, TopicMask, apply_rules
 from moldau.serialization.schema_decoder import DecodedValue
 from moldau.serialization.schemas import exact_json
 

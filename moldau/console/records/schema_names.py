@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
 from moldau.core.base.errors import MoldauError
-from moldau.serialization.masked_paths import FieldPaths
+from moldau.serialization.masks.paths import FieldPaths
 from moldau.serialization.registry_client import RegistryClient
 from moldau.serialization.schema_decoder import RETRY_S, SCHEMAS_MAX, fetch_schema, parse_registered
 from moldau.serialization.schemas import ParsedSchema

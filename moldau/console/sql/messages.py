@@ -8,7 +8,7 @@ from typing import NamedTuple
 import msgspec
 
 from moldau.client.pipeline.reports import TableReport
-from moldau.serialization.masking import TopicMask
+from moldau.serialization.masks.rules import TopicMask
 
 
 class ReadableTable(NamedTuple):

@@ -17,7 +17,7 @@ from moldau.serialization.changes.cell_rules import DAY_US
 from moldau.serialization.changes.column_types import ColumnType
 from moldau.serialization.changes.column_values import load_json
 from moldau.serialization.changes.snapshot_marks import RENAMES_HEADER
-from moldau.serialization.masked_paths import masked_by_all_paths, with_renames
+from moldau.serialization.masks.paths import masked_by_all_paths, with_renames
 from moldau.sql.captured.changes import PROBLEM
 from moldau.sql.errors import QueryError
 from moldau.sql.tables import quoted

@@ -13,7 +13,7 @@ import msgspec
 from moldau.client.errors import LoginFailed, Unreachable
 from moldau.client.net.user_logins import LoginTarget, first_accepted
 from moldau.core.base.errors import ConfigError, KafkaError
-from moldau.serialization.masking import MaskingRules
+from moldau.serialization.masks.rules import MaskingRules
 from moldau.sql.errors import ClusterError, LimitExceeded, QueryCancelled, QueryError
 from moldau.sql.postgres.protocol.copy_statement import CopyOptions
 from moldau.sql.postgres.protocol.errors import PostgresError

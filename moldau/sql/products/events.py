@@ -25,7 +25,7 @@ from moldau.eventstore.events.personal import ENVELOPE
 from moldau.eventstore.logs.log import IMPORT_KEY, EventLog
 from moldau.eventstore.logs.topic_log import TopicLog
 from moldau.eventstore.records import CAUSATION_ID, CORRELATION_ID
-from moldau.serialization.masked_paths import STORE_PREFIXES, masked_by_all_paths
+from moldau.serialization.masks.paths import STORE_PREFIXES, masked_by_all_paths
 from moldau.serialization.schemas import exact_json
 from moldau.sql.documents.table import document_table
 from moldau.sql.errors import QueryError

@@ -17,7 +17,7 @@ from typing import Any, Protocol
 from moldau.client.admin.tenancy import other_name
 from moldau.client.config import Connection
 from moldau.client.views.store import read_declarations
-from moldau.serialization.masking import MaskingRules
+from moldau.serialization.masks.rules import MaskingRules
 from moldau.serialization.registry_client import registry_client
 from moldau.sql import Database, Limits
 from moldau.sql.service.frames import HEADER, PAYLOAD_BYTES_MAX, Kind, frame

@@ -15,7 +15,7 @@ from tempfile import SpooledTemporaryFile
 import msgspec
 
 from moldau.core.base.errors import ConfigError
-from moldau.serialization.masking import MaskingRules
+from moldau.serialization.masks.rules import MaskingRules
 from moldau.sql.errors import LimitExceeded, QueryCancelled, QueryError
 from moldau.sql.service.frames import Kind, frame
 from moldau.sql.service.limits import SqlLimits

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from moldau.serialization.masking import TopicMask, apply_rules
+from moldau.serialization.masks.rules import TopicMask, apply_rules
 from moldau.sql.topics.decoding import DecodedRecord, RecordMask
 
 

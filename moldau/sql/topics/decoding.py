@@ -17,7 +17,7 @@ from moldau.serialization.changes.events import RowHeaders
 from moldau.serialization.changes.headers import TEXTS_HEADER, TYPES_HEADER, VALUES_HEADER
 from moldau.serialization.changes.payloads import CACHED_SCHEMAS, UNREADABLE
 from moldau.serialization.changes.wrappers import is_envelope, is_wrapped
-from moldau.serialization.masked_paths import PERSONAL_ENVELOPE, STREAM_HEADERS, masked_by_all_paths, with_renames
+from moldau.serialization.masks.paths import PERSONAL_ENVELOPE, STREAM_HEADERS, masked_by_all_paths, with_renames
 from moldau.serialization.schemas import exact_json
 from moldau.serialization.wire_format import KEY_HEADER, VALUE_HEADER, frame, schema_topics
 from moldau.sql.documents.batches import Unreadable

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from moldau.serialization.changes import column_types
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType
 from moldau.serialization.changes.payloads import UNREADABLE
-from moldau.serialization.masked_paths import FieldPaths
+from moldau.serialization.masks.paths import FieldPaths
 from moldau.serialization.registry_client import RegisteredSchema, RegistryClient, RegistryRejected, RegistryUnreachable
 from moldau.serialization.schema_decoder import fetch_schema, parse_registered
 from moldau.serialization.schemas import ParsedSchema

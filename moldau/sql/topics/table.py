@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 
 from moldau.serialization.changes.payloads import UNREADABLE
 from moldau.serialization.changes.wrappers import is_wrapped
-from moldau.serialization.masked_paths import STORE_PREFIXES
+from moldau.serialization.masks.paths import STORE_PREFIXES
 from moldau.serialization.retractions import RETRACTION_HEADER
 from moldau.serialization.schemas import exact_json
 from moldau.sql.documents.batches import Decoded

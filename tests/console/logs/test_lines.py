@@ -9,7 +9,7 @@ from moldau.console.records.display import DisplayDecoder, DisplayRecord
 from moldau.console.records.filter_expressions import compile_expression
 from moldau.console.records.record_search import filter_variables
 from moldau.core.protocol.batch import Record
-from moldau.serialization.masking import TopicMask
+from moldau.serialization.masks.rules import TopicMask
 
 LINE = {"timestamp": 1000, "severity": "error", "message": "failed"}
 ARRIVED_MS = 77

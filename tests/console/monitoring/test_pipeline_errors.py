@@ -10,7 +10,7 @@ from moldau.client.pipeline.model import PipelineError
 from moldau.client.pipeline.parts import PartStatus
 from moldau.client.pipeline.reports import ProjectionReport
 from moldau.console.monitoring.pipeline import _LoginPipeline
-from moldau.serialization.masking import MaskingRules
+from moldau.serialization.masks.rules import MaskingRules
 
 
 @pytest.mark.parametrize("right", ["READ", "DESCRIBE"])

@@ -15,8 +15,8 @@ import pytest
 from moldau.client.pipeline.parts import PartAddress
 from moldau.console.monitoring.program_tables import read_table
 from moldau.console.site import ConsoleOptions
-from moldau.serialization import masking
-from moldau.serialization.masking import HIDDEN, MaskingRules
+from moldau.serialization.masks import rules as masking
+from moldau.serialization.masks.rules import HIDDEN, MaskingRules
 from moldau.streams import App, Context, TestDriver, count, max, session
 from moldau.streams.runtime.queries.interactive_queries import http_routes, stream_metrics
 from moldau.streams.runtime.status import described

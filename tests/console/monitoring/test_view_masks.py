@@ -9,7 +9,7 @@ import pytest
 
 from moldau.console.monitoring import program_tables
 from moldau.console.monitoring.program_tables import masked_row
-from moldau.serialization.masking import FieldMask, TopicMask
+from moldau.serialization.masks.rules import FieldMask, TopicMask
 from moldau.streams import App, col, count, record_key
 from moldau.streams.runtime.status import described
 

@@ -10,7 +10,7 @@ import pytest
 from moldau.client.connect_rest import ConnectClient
 from moldau.console.pages.connectors import subscribed
 from moldau.console.site import ConsoleOptions
-from moldau.serialization.masking import read
+from moldau.serialization.masks.rules import read
 from tests.console.pages.conftest import Full
 from tests.support.console.asgi_client import Web
 from tests.support.waiting import wait_until

@@ -20,7 +20,7 @@ from moldau.client.config import Connection
 from moldau.console.events import timelines
 from moldau.console.site import ConsoleOptions
 from moldau.eventstore import MemoryLog, Personal, Recorded, Store, Subscription, event_context
-from moldau.serialization import masking
+from moldau.serialization.masks import rules as masking
 from tests.support.apps.event_store_connections import connection_to
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.process import BrokerProcess

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from moldau.console.site import ConsoleOptions
-from moldau.serialization import masking
+from moldau.serialization.masks import rules as masking
 from tests.console.pages.conftest import Full
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import refusing_port

@@ -30,7 +30,7 @@ from moldau.console.monitoring.program_tables import masked_row
 from moldau.console.pages.programs import StepChain, chains
 from moldau.console.site import ConsoleOptions
 from moldau.eventstore import Store
-from moldau.serialization import masking
+from moldau.serialization.masks import rules as masking
 from moldau.streams.execution.recent_drops import RecentDrops
 from moldau.streams.runtime.status import _table
 from tests.client.pipeline.local_program import running_here

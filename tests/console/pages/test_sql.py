@@ -16,8 +16,8 @@ from moldau.client.views.declaration import ViewDeclaration, ViewKind
 from moldau.console.pages import sql
 from moldau.console.site import ConsoleOptions
 from moldau.eventstore import SyncStore
-from moldau.serialization import masking
 from moldau.serialization.changes.headers import VALUES_HEADER
+from moldau.serialization.masks import rules as masking
 from moldau.sql.service.limits import SqlLimits
 from tests.support.apps.accounts import EVENTS, Deposited
 from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS

@@ -8,7 +8,7 @@ import pytest
 from moldau.console.records.display import UNDECODED, DisplayDecoder, as_object, plain, pretty
 from moldau.console.records.filter_expressions import compile_expression
 from moldau.core.protocol.batch import Record
-from moldau.serialization.masking import HIDDEN, FieldMask, TopicMask
+from moldau.serialization.masks.rules import HIDDEN, FieldMask, TopicMask
 from moldau.serialization.schema_decoder import DecodedValue
 
 EMAIL = TopicMask(value=[FieldMask(fields=(("email",),))])

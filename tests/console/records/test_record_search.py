@@ -23,7 +23,7 @@ from moldau.console.records.record_search import (
     filter_variables,
 )
 from moldau.core.protocol.batch import Record
-from moldau.serialization.masking import TopicMask
+from moldau.serialization.masks.rules import TopicMask
 
 Key = tuple[str, int]
 BATCH = 100

@@ -19,7 +19,7 @@ from moldau.client.views import feed_watch
 from moldau.client.views.store import read_declarations
 from moldau.connect.runtime.source import table_declarations
 from moldau.core.base.errors import ErrorCode, KafkaError
-from moldau.serialization.masking import FieldMask, TopicMask
+from moldau.serialization.masks.rules import FieldMask, TopicMask
 from moldau.serialization.registry_client import registry_client
 from moldau.sql.service.record_masks import record_mask
 from tests.connect.cdc.mysql.mysql_capture import settings_for

@@ -19,7 +19,7 @@ from moldau.client.views.store import VIEW_CONFIG
 from moldau.core.base.errors import ConfigError, KafkaError
 from moldau.security import acl_text
 from moldau.security.acl import AclFilter, AclOperation
-from moldau.serialization.masking import MaskingRules
+from moldau.serialization.masks.rules import MaskingRules
 from moldau.sql.postgres.backend import Backend
 from moldau.sql.service.limits import SqlLimits
 from moldau.sql.service.logins import RECHECK_S, QueryLogin

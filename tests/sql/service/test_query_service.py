@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from moldau.serialization.masking import MaskingRules
+from moldau.serialization.masks.rules import MaskingRules
 from moldau.sql import QueryCancelled, QueryError
 from moldau.sql.service import process, queries
 from moldau.sql.service.frames import Kind

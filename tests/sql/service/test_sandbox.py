@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.errors import ConfigError
-from moldau.serialization.masking import MaskingRules
+from moldau.serialization.masks.rules import MaskingRules
 from moldau.sql.service import sandbox
 from moldau.sql.service.limits import SqlLimits
 from moldau.sql.service.queries import QueryService

@@ -12,7 +12,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.net.user_logins import LoginTarget
 from moldau.client.views.declaration import ViewDeclaration, ViewKind
-from moldau.serialization.masking import MaskingRules
+from moldau.serialization.masks.rules import MaskingRules
 from moldau.sql.postgres.backend import Backend
 from moldau.sql.service.limits import SqlLimits
 from moldau.sql.service.process import QueryProcess

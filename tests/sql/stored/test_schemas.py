@@ -10,7 +10,7 @@ from decimal import Decimal
 import pytest
 
 from moldau import sql
-from moldau.serialization.masking import HIDDEN, FieldMask, TopicMask
+from moldau.serialization.masks.rules import HIDDEN, FieldMask, TopicMask
 from moldau.serialization.schemas import parse
 from moldau.serialization.wire_format import VALUE_HEADER, prefix
 from moldau.sql.service.record_masks import record_mask

@@ -15,7 +15,7 @@ from moldau.client.admin.configs import TOPIC_RESOURCE, alter_configs
 from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.views.declaration import ViewDeclaration, ViewKind
-from moldau.serialization.masking import HIDDEN, FieldMask, TopicMask
+from moldau.serialization.masks.rules import HIDDEN, FieldMask, TopicMask
 from moldau.sql.postgres.catalog.queries import PostgresQueries
 from moldau.sql.postgres.types import postgres_type
 from moldau.sql.postgres.values.parameters import parameter_value

@@ -194,7 +194,7 @@ def _sql(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
 def _check_masking(spec: PartSpec) -> CheckResult:
     """Check the section's file of masking rules, if it has one. The result names the file for `--watch`."""
     if masking := spec.values.get("masking"):
-        from moldau.serialization.masking import read
+        from moldau.serialization.masks.rules import read
 
         with _blaming(f"{spec.name}.masking"):
             read(masking)

@@ -26,7 +26,7 @@ from moldau.console.rendering.tables import paginate
 from moldau.core.base.errors import KafkaError
 from moldau.eventstore.subscriptions.overview import parked_events, request_parked
 from moldau.eventstore.subscriptions.parking import PARKED_SUFFIX, Parked, Request
-from moldau.serialization.masking import HIDDEN
+from moldau.serialization.masks.rules import HIDDEN
 
 PAGE = ConsolePage("/event-stores")
 COLUMNS = ("name", "kind", "lag", "parked")

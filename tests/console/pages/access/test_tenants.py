@@ -21,7 +21,7 @@ from moldau.client.pipeline.parts import PartAddress
 from moldau.console.navigation import PAGES
 from moldau.console.site import ConsoleOptions, TenantServices
 from moldau.security import acl_text
-from moldau.serialization import masking
+from moldau.serialization.masks import rules as masking
 from moldau.worker.authentication import BrokerAuthenticator
 from moldau.worker.rest import RestError
 from tests.support.brokers.ports import refusing_port

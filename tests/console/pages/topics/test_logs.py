@@ -9,7 +9,7 @@ from moldau.console.auth import sessions
 from moldau.console.logs.limits import LogLimits
 from moldau.console.site import ConsoleOptions
 from moldau.security import acl_text
-from moldau.serialization import masking
+from moldau.serialization.masks import rules as masking
 from tests.console.pages.access.test_tenants import log_in
 from tests.support.console.asgi_client import Web
 from tests.support.security.audited_site import audited_site

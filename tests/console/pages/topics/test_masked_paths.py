@@ -12,7 +12,7 @@ from moldau.client.config import Connection
 from moldau.console.monitoring.program_tables import _topic_mask
 from moldau.console.site import ConsoleOptions
 from moldau.core.protocol.event_records import RECEIPT_PREFIX
-from moldau.serialization import masking
+from moldau.serialization.masks import rules as masking
 from moldau.serialization.registry_client import RegistryClient, RegistryUnreachable
 from moldau.serialization.schemas import parse
 from moldau.serialization.wire_format import prefix

@@ -13,7 +13,7 @@ from moldau.client.config import Connection
 from moldau.console.forms import produce_form
 from moldau.console.pages.topics.messages import as_cell
 from moldau.console.site import ConsoleOptions
-from moldau.serialization.masking import MaskingRules, read
+from moldau.serialization.masks.rules import MaskingRules, read
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.console.asgi_client import Web
 

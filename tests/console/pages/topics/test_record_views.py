@@ -19,7 +19,7 @@ from moldau.console.forms.produce_form import Headers, send
 from moldau.console.records.subject_names import topic_of
 from moldau.console.site import ConsoleOptions
 from moldau.serialization.formats import FORMATS
-from moldau.serialization.masking import read
+from moldau.serialization.masks.rules import read
 from moldau.serialization.registry_client import RegistryClient
 from tests.console.pages.conftest import Full
 from tests.support.console.asgi_client import Web

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import closing
 
-from moldau.serialization.masked_paths import FieldPaths
+from moldau.serialization.masks.paths import FieldPaths
 from moldau.serialization.registry_client import RegistryClient
 from moldau.serialization.schemas import parse
 from tests.support.registry.memory_registry import MemoryTopic

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from moldau.core.base.errors import ConfigError
-from moldau.serialization.masking import HIDDEN, mask_fields, read
+from moldau.serialization.masks.rules import HIDDEN, mask_fields, read
 
 VALUE = {"email": "e", "a": {"email": "x", "street": "s"}, "cards": [{"number": 1, "b": 2}, {"number": 3}], "a.b": 4}
 

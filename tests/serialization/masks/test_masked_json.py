@@ -2,8 +2,8 @@
 
 import pytest
 
-from moldau.serialization.masked_paths import masked_by_all_paths
-from moldau.serialization.masking import FieldMask, apply_rules
+from moldau.serialization.masks.paths import masked_by_all_paths
+from moldau.serialization.masks.rules import FieldMask, apply_rules
 
 
 def masked(path, text):
