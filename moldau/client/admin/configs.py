@@ -20,6 +20,7 @@ from moldau.core.protocol.messages.describe_configs import (
 from moldau.core.protocol.messages.incremental_alter_configs import (
     AlterableConfig,
     AlterConfigsResource,
+    AlterConfigsResourceResponse,
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 )
@@ -207,6 +208,15 @@ def set_config_of_topics(link: BrokerConnection, key: str, values: Mapping[str, 
     ]
     for result in link.ask(IncrementalAlterConfigsRequest(resources), IncrementalAlterConfigsResponse).responses:
         raise_for_error(result.error_code, result.error_message, resource=f"topic {result.resource_name}")
+
+
+def append_to_topics(link: BrokerConnection, key: str, items: Mapping[str, str]) -> list[AlterConfigsResourceResponse]:
+    """Append an item to a config of type LIST of each topic. The caller must check the error codes."""
+    resources = [
+        AlterConfigsResource(TOPIC_RESOURCE, topic, [AlterableConfig(key, _APPEND, item)])
+        for topic, item in items.items()
+    ]
+    return link.ask(IncrementalAlterConfigsRequest(resources), IncrementalAlterConfigsResponse).responses
 
 
 def alter_default_list(brokers: BrokerPool, key: str, item: str, *, is_listed: bool) -> None:

@@ -19,7 +19,7 @@ from moldau.core.base.options import (
 )
 from moldau.core.base.sync_method import FILES_MAX, METHODS
 from moldau.core.base.sync_method import SETTING as SYNC_METHOD
-from moldau.core.protocol.messages.describe_configs import VIEW_CONFIG
+from moldau.core.protocol.messages.describe_configs import ORIGINS_CONFIG, VIEW_CONFIG
 from moldau.core.protocol.mirrors import FORCED_EPOCH, MIRROR
 
 SYNCED = "synced"
@@ -267,6 +267,9 @@ class LogConfig:
         doc="The first leader epoch after `moldau mirror promote --force`. Earlier transactions may be incomplete.",
     )
     view: str = option(VIEW_CONFIG, "", internal=True, doc="The columns and key of the SQL view in this topic.")
+    origins: tuple[str, ...] = option(
+        ORIGINS_CONFIG, (), internal=True, doc="The topics and fields from which this topic's records are derived."
+    )
     durability: str = option(
         "moldau.durability",
         SYNCED,

@@ -35,7 +35,7 @@ from moldau.core.metadata.topics import placement_constraints
 from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy
 from moldau.core.metadata.topics.topic_names import topic_name_problem
 from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX, TOO_MANY_OPERATIONS
-from moldau.core.protocol.messages.describe_configs import VIEW_CONFIG
+from moldau.core.protocol.messages.describe_configs import DECLARATION_CONFIGS
 
 
 class AlterConfigOp(IntEnum):
@@ -168,7 +168,7 @@ def _alter(
     after = apply_alteration(before, alteration, lists)
     if kind == ResourceType.TOPIC and not isinstance(after, Refusal):
         managed = remote_topics.origin(before) | mirrored_topics.managed_configs(before)
-        managed |= {VIEW_CONFIG: before[VIEW_CONFIG]} if VIEW_CONFIG in before else {}
+        managed |= {key: before[key] for key in DECLARATION_CONFIGS if key in before}
         after = policy.bound_settings(name, managed | after if alteration.whole else after, before)
     if isinstance(after, Refusal):
         return after

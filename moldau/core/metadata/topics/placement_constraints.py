@@ -9,15 +9,15 @@ from collections.abc import Iterable, Mapping
 
 from moldau.core.metadata.features import METADATA_LEVEL, METADATA_VERSION
 from moldau.core.metadata.image.metadata_image import BrokerImage, MetadataImage
-from moldau.core.protocol.messages.describe_configs import VIEW_CONFIG
+from moldau.core.protocol.messages.describe_configs import DECLARATION_CONFIGS
 
 DEAD_LETTER_PREFIX = "errors.deadletterqueue."
 MOLDAU_PREFIXES = ("moldau.", DEAD_LETTER_PREFIX)  # the prefixes of configs that Apache Kafka 4.3 does not know
 
 
 def moldau_configs(settings: Iterable[str]) -> list[str]:
-    """Return the config names that need a Moldau broker. `moldau.view` needs none: only clients use it."""
-    return sorted(name for name in settings if name.startswith(MOLDAU_PREFIXES) and name != VIEW_CONFIG)
+    """Return the config names that need a Moldau broker. Declarations need none: only clients use them."""
+    return sorted(name for name in settings if name.startswith(MOLDAU_PREFIXES) and name not in DECLARATION_CONFIGS)
 
 
 def is_moldau_broker(broker: BrokerImage) -> bool:

@@ -10,6 +10,9 @@ DAMAGED_REPLICAS = "moldau.damaged.replicas"
 # The name of the topic config that holds the declaration of a SQL view. It too is returned only if a request names it,
 # so that tools do not copy it to other topics.
 VIEW_CONFIG = "moldau.view"
+ORIGINS_CONFIG = "moldau.origins"
+DECLARATION_CONFIGS = (VIEW_CONFIG, ORIGINS_CONFIG)  # Only clients use these topic configs.
+SHARED_ORIGIN = "shared:"  # For another tenant's topic, ORIGINS_CONFIG is this prefix and the topic's id.
 
 
 @struct

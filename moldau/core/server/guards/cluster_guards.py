@@ -7,13 +7,19 @@ from typing import Any
 
 from moldau.core.base.errors import ErrorCode, KafkaError, Refusal
 from moldau.core.coordinators.pending_results import map_pending
+from moldau.core.metadata.configs.config_alteration import AlterConfigOp
 from moldau.core.metadata.image.metadata_image import ResourceType
 from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.messages.alter_replica_log_dirs import AlterReplicaLogDirsRequest
 from moldau.core.protocol.messages.create_acls import AclCreationResult, CreateAclsRequest, CreateAclsResponse
 from moldau.core.protocol.messages.delete_acls import DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsResponse
 from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
-from moldau.core.protocol.messages.describe_configs import VIEW_CONFIG, DescribeConfigsRequest
+from moldau.core.protocol.messages.describe_configs import (
+    DECLARATION_CONFIGS,
+    ORIGINS_CONFIG,
+    VIEW_CONFIG,
+    DescribeConfigsRequest,
+)
 from moldau.core.protocol.messages.describe_log_dirs import DescribeLogDirsRequest, DescribeLogDirsResponse
 from moldau.core.protocol.messages.elect_leaders import ElectLeadersRequest
 from moldau.core.protocol.messages.incremental_alter_configs import IncrementalAlterConfigsRequest
@@ -211,15 +217,19 @@ def _lesser_right(request: Any, resource: Any) -> AclOperation | None:
     """Return a weaker topic permission that is enough for this config request, or None if there is none.
 
     Stream programs and queries often have only READ or WRITE on a topic. DESCRIBE is therefore enough to learn whether
-    the topic is mirrored, was promoted by force, is a SQL view, or is compacted. WRITE is enough to store the
-    declaration of a view.
+    the topic is mirrored, was promoted by force, is a SQL view, is derived from other topics, or is compacted. WRITE is
+    enough to store the declaration of a view. It is also enough to add origins, but not to remove them, because that
+    would lift masks.
     """
     if isinstance(request, DescribeConfigsRequest):
-        open_keys = [MIRROR], [FORCED_EPOCH], [VIEW_CONFIG], [VIEW_CONFIG, "cleanup.policy"]
+        open_keys = [MIRROR], [FORCED_EPOCH], [VIEW_CONFIG], [VIEW_CONFIG, "cleanup.policy"], [*DECLARATION_CONFIGS]
         return AclOperation.DESCRIBE if resource.configuration_keys in open_keys else None
-    is_declaration = [config.name for config in resource.configs] == [VIEW_CONFIG]
     # AlterConfigs is excluded, because it also deletes the configs that it does not name.
-    return AclOperation.WRITE if is_declaration and isinstance(request, IncrementalAlterConfigsRequest) else None
+    if not isinstance(request, IncrementalAlterConfigsRequest) or len(resource.configs) != 1:
+        return None
+    (change,) = resource.configs
+    adds_origins = change.name == ORIGINS_CONFIG and change.config_operation == AlterConfigOp.APPEND
+    return AclOperation.WRITE if adds_origins or change.name == VIEW_CONFIG else None
 
 
 def _open_to(tenant: Tenant | None, operation: AclOperation, resource: Any) -> bool:

@@ -5,7 +5,8 @@ subscription, a tenant or a mirror. A null or empty key list means all keys. Unk
 
 Deviations: an unknown resource type fails only its own entry, whereas Kafka fails the whole request. Settings that have
 no effect say so in their documentation. Kafka broker settings that Moldau does not define are not listed.
-A broker's `moldau.damaged.replicas` and a topic's `moldau.view` are returned only when they are requested by name.
+A broker's `moldau.damaged.replicas` and a topic's `moldau.view` and `moldau.origins` are returned only when they are
+requested by name.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from moldau.core.metadata.tenants.tenant_settings import tenant_entries
 from moldau.core.metadata.topics.topic_names import topic_name_problem
 from moldau.core.protocol.messages.describe_configs import (
     DAMAGED_REPLICAS,
-    VIEW_CONFIG,
+    DECLARATION_CONFIGS,
     DescribeConfigsRequest,
     DescribeConfigsResource,
     DescribeConfigsResourceResult,
@@ -51,10 +52,12 @@ def _result(
     if isinstance(rows, Refusal):
         return DescribeConfigsResult(rows.code, rows.message, resource.resource_type, resource.resource_name)
     keys = set(resource.configuration_keys or ())
-    configs = [_entry(row, request) for row in rows if (not keys or row.name in keys) and row.name != VIEW_CONFIG]
-    if VIEW_CONFIG in keys and resource.resource_type == ResourceType.TOPIC:
-        declaration = ctx.image.config(ResourceType.TOPIC, resource.resource_name).get(VIEW_CONFIG)
-        configs.append(DescribeConfigsResourceResult(VIEW_CONFIG, declaration, config_source=ConfigSource.TOPIC))
+    listed = (row for row in rows if row.name not in DECLARATION_CONFIGS)
+    configs = [_entry(row, request) for row in listed if not keys or row.name in keys]
+    for key in DECLARATION_CONFIGS:
+        if key in keys and resource.resource_type == ResourceType.TOPIC:
+            declaration = ctx.image.config(ResourceType.TOPIC, resource.resource_name).get(key)
+            configs.append(DescribeConfigsResourceResult(key, declaration, config_source=ConfigSource.TOPIC))
     if DAMAGED_REPLICAS in keys and resource.resource_type == ResourceType.BROKER and resource.resource_name:
         configs.append(_damaged_replicas(ctx))
     return DescribeConfigsResult(ErrorCode.NONE, "", resource.resource_type, resource.resource_name, configs)

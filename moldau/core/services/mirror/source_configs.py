@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from moldau.core.base.errors import ErrorCode
 from moldau.core.metadata.image.metadata_image import ResourceType
 from moldau.core.protocol.messages.describe_configs import (
-    VIEW_CONFIG,
+    DECLARATION_CONFIGS,
     DescribeConfigsRequest,
     DescribeConfigsResource,
     DescribeConfigsResult,
@@ -37,12 +37,12 @@ def describe_configs(
 
 
 def describe_topics(source: MirrorSource, names: Sequence[str]) -> Steps[list[DescribeConfigsResult]]:
-    """Return the configs of topics, including the declarations of views."""
+    """Return the configs of topics, including the declarations of views and of origins."""
     results = yield from describe_configs(
         source, [DescribeConfigsResource(ResourceType.TOPIC, name, None) for name in names]
     )
-    # A broker returns the declaration of a view only if the request names that config.
-    resources = [DescribeConfigsResource(ResourceType.TOPIC, name, [VIEW_CONFIG]) for name in names]
+    # A broker returns a declaration only if the request names its config.
+    resources = [DescribeConfigsResource(ResourceType.TOPIC, name, [*DECLARATION_CONFIGS]) for name in names]
     declarations = {view.resource_name: view.configs for view in (yield from describe_configs(source, resources))}
     for result in results:
         result.configs = [*result.configs, *declarations.get(result.resource_name, ())]

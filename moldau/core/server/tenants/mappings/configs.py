@@ -11,11 +11,14 @@ from collections.abc import Callable
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode
+from moldau.core.base.ids import uuid_text
 from moldau.core.metadata.configs.config_view import ConfigSource
 from moldau.core.metadata.image.metadata_image import ResourceType
 from moldau.core.protocol.messages import alter_configs, incremental_alter_configs
 from moldau.core.protocol.messages.describe_configs import (
     DAMAGED_REPLICAS,
+    ORIGINS_CONFIG,
+    SHARED_ORIGIN,
     DescribeConfigsRequest,
     DescribeConfigsResponse,
     DescribeConfigsResult,
@@ -106,12 +109,18 @@ def _own_result(scope: TenantScope, result: DescribeConfigsResult) -> DescribeCo
         configs = [shown for entry in result.configs if (shown := _own_broker_setting(scope, entry)) is not None]
     elif result.resource_type == TENANT_RESOURCE:
         configs = [_own_tenant_setting(entry) for entry in result.configs]
-    else:  # a tenant sees that a topic is mirrored, but not the mirror's name
-        configs = [
-            changed(entry, value=HIDDEN_MIRROR, synonyms=[]) if entry.name == MIRROR and entry.value else entry
-            for entry in result.configs
-        ]
+    else:
+        configs = [_own_topic_setting(scope, result.resource_name, entry) for entry in result.configs]
     return changed(result, configs=configs)
+
+
+def _own_topic_setting(scope: TenantScope, stored: str, entry: ConfigEntry) -> ConfigEntry:
+    """Return a topic's setting without names that a tenant may not see: a mirror's, and those of another tenant."""
+    if entry.name == MIRROR and entry.value:
+        return changed(entry, value=HIDDEN_MIRROR, synonyms=[])
+    if entry.name == ORIGINS_CONFIG and stored in scope.tenant.aliases:
+        return changed(entry, value=SHARED_ORIGIN + uuid_text(scope.ctx.image.topics_by_name[stored].id))
+    return entry
 
 
 def _own_broker_setting(scope: TenantScope, entry: ConfigEntry) -> ConfigEntry | None:
