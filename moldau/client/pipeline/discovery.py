@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from moldau.client.groups.group_admin import SHARE, STREAMS
 from moldau.client.model import CONNECT_WORKER, GroupDescription, TopicDescription
+from moldau.client.origins.store import ORIGINS_SUFFIX
 from moldau.client.views.store import VIEWS_SUFFIX
 
 KAFKA_STREAMS = "Kafka Streams"
@@ -16,7 +17,7 @@ MOLDAU_STREAMS = "Moldau Streams"
 _INTERNAL = ("-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic")
 _MANIFEST = "-manifest"
 MANIFEST_SUFFIX = f"-program{_MANIFEST}"
-_OF_PROGRAM = (MANIFEST_SUFFIX, VIEWS_SUFFIX, "-rebuild-checkpoint", "-query-key")
+_OF_PROGRAM = (MANIFEST_SUFFIX, VIEWS_SUFFIX, ORIGINS_SUFFIX, "-rebuild-checkpoint", "-query-key")
 _OF_EVENT_STORE = ("keys", "parked", "processes", "snapshots", "turns")
 _CONNECT_SUFFIXES = ("offsets", "configs", "status")
 # The suffix of a join's internal topic. A user's topic can have the same suffix, so a topic counts as internal only if
@@ -66,7 +67,7 @@ def internal_topics(topics: Collection[TopicDescription], groups: Mapping[str, G
     ]
     return {
         *(topic.name for topic in topics if topic.internal or topic.name.startswith("_")),
-        *(name for name in names if name.endswith(VIEWS_SUFFIX)),
+        *(name for name in names if name.endswith((VIEWS_SUFFIX, ORIGINS_SUFFIX))),
         *names.intersection(f"{name}-{suffix}" for name in ("connect", *workers) for suffix in _CONNECT_SUFFIXES),
         *(name for program in discover_programs(groups, names).values() for name in program.internal_topics),
     }

@@ -97,6 +97,8 @@ class TransactionalWriter:
         self.in_transaction = False
         self.counts: defaultdict[str, int] = defaultdict(int)  # records by topic, including uncommitted ones
         self._timestamps: dict[str, int | None] = {}
+        # It gets the name of each output before that topic's first record in a transaction.
+        self.before_write: Callable[[str], None] = lambda _topic: None
 
     def open(self, known_topic: str = "") -> None:
         """Initialize transactions, which aborts any open transaction of an earlier producer with the same id.
@@ -219,6 +221,7 @@ class TransactionalWriter:
         # This runs for each record, so the common path stays in one function. Only the rare cases have helpers.
         self.counts[topic] += 1
         if topic not in self._timestamps:
+            self._announce(topic)
             self._timestamps[topic] = timestamp
         if topic in (oversized := self._refusals.oversized).limits and oversized.exceeds(topic, key, value):
             raise self._rejected(topic, f"Message size too large for max.message.bytes={oversized.limits[topic]}")
@@ -299,11 +302,19 @@ class TransactionalWriter:
             return False
         if not self._outputs.takes(topic, rows) or any(record[0] == topic for record in self._buffer):
             return False
+        self._announce(topic)
         self._begin_buffered()
         self._outputs.add(topic, rows, partition)
         self.counts[topic] += rows.height
         self._timestamps.setdefault(topic, rows.item(0, 2))
         return True
+
+    def _announce(self, topic: str) -> None:
+        """Call `before_write`. Its errors become WriteFailed, or the engine would blame them on the current record."""
+        try:
+            self.before_write(topic)
+        except (KafkaException, MoldauError) as error:
+            raise WriteFailed(error_text(error)) from error
 
     def _begin_buffered(self) -> None:
         """Begin the transaction for records that are buffered, unless it is open."""
@@ -329,6 +340,7 @@ class TransactionalWriter:
         """
         if self._refusals.needs_reports or topic in self._refusals.oversized.limits:
             return 0
+        self._announce(topic)
         needs_size = not times or self.can_repeat or self._size + _WRITE_BYTES * len(keys) < self._small_bytes
         size = sum(map(len, filter(None, chain(keys, values)))) if needs_size else 0
         if self._buffer is not None:

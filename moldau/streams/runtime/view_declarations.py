@@ -14,12 +14,12 @@ from moldau.client.admin.configs import set_config_of_topics
 from moldau.client.config import Connection
 from moldau.client.errors import error_text
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.producer.small_topics import append_records
 from moldau.client.views.declaration import ViewDeclaration
 from moldau.client.views.store import VIEWS_SUFFIX, read_declarations, view_configs
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.options import SHORT_MAX
 from moldau.core.protocol.messages.describe_configs import VIEW_CONFIG
-from moldau.streams.runtime.edits.manifest_topic import append_records
 
 logger = logging.getLogger("moldau.streams")
 

@@ -206,6 +206,7 @@ class StreamWorker(WorkerContext):
         ManifestTopic(self.plan.app, self.connection, cluster).pin_columns(self.plan.unpinned_columns)
         self.plan.unpinned_columns = {}
         publish_views(self.connection, cluster, self.plan.app, self.plan.views, self.plan.outputs)
+        self.origins.declare(self.plan.written_topics)
         self.snapshots.tombstones_ms = partial(delete_retention_ms, cluster)
         ids = topic_ids(cluster, self.plan)
         self.registry.begin_session(ids)
@@ -219,6 +220,7 @@ class StreamWorker(WorkerContext):
         inputs = {topic: partitions[topic] for topic in self.plan.inputs}
         assignor = TaskAssignor(self._strategy, inputs, has_sole_worker=self.options.is_consistent)
         session = WorkerSession(self, identity, assignor)
+        session.writer.before_write = self.origins.before_write
         session.forced_epoch = self.edits.forced_epoch
         session.group.confirm_state = partial(self.edits.joined, identity.transactional_id)
         if self.session is not None:
@@ -273,6 +275,7 @@ class StreamWorker(WorkerContext):
                 self.retried_error = None
             self._retention.check(session.writer.take_timestamps(), time.time_ns() // 1_000_000)
             self._warn_of_late(session.dropped.get(LATE, 0))
+            self.origins.refresh()
             self._output_partitions.check(time.monotonic())
             if time.monotonic() >= max(self._digest_due_s, session.activity.busy_s + _IDLE_S):
                 self._store_idle_digest()

@@ -8,7 +8,9 @@ from functools import partial
 
 from moldau.client.config import Connection
 from moldau.client.consumer.fingerprints import fetch_identities
+from moldau.client.origins.publisher import OriginPublisher
 from moldau.streams.dsl.plan import ExecutionPlan
+from moldau.streams.origins.outputs import OutputOrigins
 from moldau.streams.runtime.config import split_settings
 from moldau.streams.runtime.registry_gate import RegistryGate
 from moldau.streams.runtime.rejected_records import RejectedRecords
@@ -38,6 +40,7 @@ class ProgramContext:
         self.once = once
         wait_s = self.options.registry_wait_ms / 1000 if once else math.inf
         self.registry = RegistryGate(plan, connection, stopping, wait_s)
+        self.origins = OriginPublisher(self.connection, plan.app, OutputOrigins(plan).derivations_of)
         self.directory = self.options.directory(plan.app, tenant=self.connection.tenant)
 
 

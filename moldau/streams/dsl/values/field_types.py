@@ -27,13 +27,14 @@ from uuid import UUID
 
 import msgspec
 
+from moldau.core.protocol.derivations import MARK
 from moldau.streams.dsl.values.value_classes import constructor, fields_of_class
 
 WIDE_INTEGER_HINT = "; a decimal holds up to 38 digits, as in SQL's sum(x::DECIMAL(38, 0))"
 DECIMAL_DIGITS = 38
 DECIMAL_PLACES = 9  # the scale of a decimal field that does not declare one
 TYPE_MARK = "::"  # separates name and type in a column name: col("n", int) reads "n::int"
-RECORD_MARK = "\1"  # starts the name of a column that is derived from a record's key, timestamp or headers
+RECORD_MARK = MARK  # starts the name of a column that is derived from a record's key, timestamp or headers
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,6 +24,8 @@ from moldau.client.diagnostics.permission_check import (
 from moldau.client.errors import ReadStalled, error_text
 from moldau.client.model import EARLIEST, LATEST
 from moldau.client.producer.batch_limit import batch_settings
+from moldau.client.producer.small_topics import append_records, ensure_small_topic
+from moldau.core.base.errors import MoldauError
 from moldau.core.protocol.batch import RecordBatch
 from moldau.streams.columnar.records import columns
 from moldau.streams.editing.errors import REBUILD, RebuildInterrupted
@@ -32,10 +34,10 @@ from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph
 from moldau.streams.editing.storage import Chunk, TaskProgress, TopicExtent, Write, whole_topic
 from moldau.streams.engine.engine import Partition
 from moldau.streams.engine.topic_formats import SchemaIds
-from moldau.streams.errors import Unwritable, WriteFailed
+from moldau.streams.errors import Unwritable
 from moldau.streams.runtime import offset_metadata
 from moldau.streams.runtime.edits.group_lock import GroupLock
-from moldau.streams.runtime.edits.manifest_topic import MANIFEST_KEY, ManifestTopic, append_records, encode_manifest
+from moldau.streams.runtime.edits.manifest_topic import MANIFEST_KEY, ManifestTopic, encode_manifest
 from moldau.streams.runtime.edits.promotions import idle_digest
 from moldau.streams.runtime.input_partitions import keyed_topics
 from moldau.streams.runtime.internal_topics import planned_partitions, prepare_topics, topic_ids
@@ -66,6 +68,7 @@ class ClusterStorage:
         self._cluster = cluster
         self._stopping = program.stopping
         self._registry = program.registry
+        self._origins = program.origins
         self.manifests = ManifestTopic(self._plan.app, self._connection, cluster)
         self._lock = GroupLock(program, cluster)
         self._graph = ProgramGraph(self._plan)
@@ -203,9 +206,11 @@ class ClusterStorage:
         """Write a rebuild's checkpoint records to a topic, and delete the topic's earlier records."""
         try:
             if self._may_checkpoint:
+                ensure_small_topic(self._cluster, topic, _CHECKPOINTS)
+                self._origins.declare([topic])
                 first = append_records(self._connection, self._cluster, topic, records, _CHECKPOINTS)
                 self._cluster.delete_records({(topic, 0): first})
-        except (KafkaException, WriteFailed) as error:
+        except (KafkaException, MoldauError) as error:
             self._may_checkpoint = False
             logger.warning(
                 "the rebuild takes no more checkpoints, because it cannot write %s: %s", topic, error_text(error)
@@ -260,9 +265,11 @@ class ClusterStorage:
         timeout = TransactionTimeout(self._connection.settings, stages=len(self._plan.stages))
         refusals.use_batch_settings(batch_settings(self._cluster, list(topics)))
         self._lock.check()
+        self._origins.declare(topics)
         self._writer = TransactionalWriter(
             app, self._connection, f"{app}-rebuild", refusals, timeout, is_repeatable=False
         )
+        self._writer.before_write = self._origins.before_write
         self._writer.open()
         self.record_producer(f"{app}-rebuild")
 

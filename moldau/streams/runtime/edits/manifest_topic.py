@@ -16,12 +16,12 @@ from __future__ import annotations
 import gzip
 import logging
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from itertools import chain
 
 import msgspec
-from confluent_kafka import KafkaError, KafkaException
+from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.transactions import transaction, transactions
@@ -29,12 +29,12 @@ from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, is_authorization_error, missing_permissions
 from moldau.client.errors import error_text
+from moldau.client.producer.small_topics import append_records
 from moldau.core.base.errors import ConfigError, ErrorCode, MoldauError
 from moldau.core.base.log_limiter import LogLimiter
 from moldau.core.protocol.batch import RecordBatch
 from moldau.core.protocol.mirrors import HISTORY_GAP
 from moldau.streams.editing.manifest import Manifest, decode_manifest, manifest_topic
-from moldau.streams.errors import WriteFailed
 
 logger = logging.getLogger("moldau.streams")
 
@@ -186,22 +186,3 @@ def encode_manifest(manifest: Manifest) -> bytes:
     """Return a manifest as a record value. With hundreds of views, it fits into a record only if compressed."""
     text = msgspec.json.encode(manifest)
     return text if len(text) <= _PLAIN_BYTES_MAX else gzip.compress(text)
-
-
-def append_records(
-    connection: Connection, cluster: Admin, topic: str, records: Iterable[tuple[bytes, bytes]], configs: dict[str, str]
-) -> int:
-    """Write keys and values to a topic with one partition, which is created if necessary. Return the first offset."""
-    if not cluster.has_topic(topic):
-        cluster.create_unless_exists(topic, partitions=1, replication_factor=-1, configs=configs)
-        cluster.new_topics([topic])
-    reports: list[tuple[KafkaError | None, int | None]] = []
-    producer = connection.producer({"acks": "all", "linger.ms": 0, "compression.type": "lz4"})
-    producer.list_topics(topic, _TIMEOUT_S)  # fetch the leader now, or the first record is delayed by a second
-    for key, value in records:
-        producer.produce(topic, value, key, 0, lambda error, message: reports.append((error, message.offset())))
-        if producer.flush(_TIMEOUT_S):
-            raise WriteFailed(f"{topic}: the broker does not respond")
-        if reports[-1][0] is not None:
-            raise KafkaException(reports[-1][0])
-    return reports[0][1] or 0

@@ -62,7 +62,7 @@ class _ItemRows:
     row: type
 
     __name__ = "unnest"
-    keeps_fields = True  # tells `column_origin` that the other fields pass through unchanged
+    keeps_fields = True  # tells `field_tracing` that the other fields pass through unchanged
     # This object calls no user function. Its results can be computed again for a retraction, and need not be stored.
     python_functions = ()
 

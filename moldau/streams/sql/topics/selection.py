@@ -83,7 +83,7 @@ class _Conversion:
     columns: str
     convert: InitVar[Callable[[Any], Any]]
 
-    keeps_fields = True  # tells `column_origin` that no value moves to another field
+    keeps_fields = True  # tells `field_tracing` that no value moves to another field
 
     def __post_init__(self, convert: Callable[[Any], Any]) -> None:
         self._convert = convert

@@ -1,0 +1,54 @@
+"""Says how the fields of a value's class appear in a topic, as far as tracing their origins needs to know."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from moldau.streams.columnar.row_formats import row_format
+from moldau.streams.dsl.values.schema import ValueType, value_type
+from moldau.streams.dsl.values.value_classes import is_model
+
+
+def is_open(value: ValueType) -> bool:
+    """Return whether a value may have fields that its type does not list."""
+    keeps_extras = (is_model(cls) and cls.model_config.get("extra") == "allow" for cls in _classes(value))
+    return value.schema.is_open or any(keeps_extras)
+
+
+def has_named_fields(value: ValueType) -> bool:
+    """Return whether a value is stored as an object with named fields, and not as an array or a plain value."""
+    configs = (getattr(cls, "__struct_config__", None) for cls in _classes(value))
+    is_array = any(config is not None and config.array_like for config in configs)
+    return not (value.is_plain or is_array or any(hasattr(cls, "_fields") for cls in _classes(value)))
+
+
+def has_hooks(value: ValueType) -> bool:
+    """Return whether a value's class runs a user's code that can move data from one field to another."""
+    return any(map(_has_hooks, _classes(value)))
+
+
+def _has_hooks(cls: Any) -> bool:
+    if not is_model(cls):
+        return hasattr(cls, "__post_init__")
+    decorators = cls.__pydantic_decorators__
+    hooks = decorators.model_validators, decorators.model_serializers, cls.model_computed_fields
+    return any(hooks) or cls.__pydantic_post_init__ is not None
+
+
+def names_in_topic(value: ValueType, name: str) -> list[str]:
+    """Return every name that a field may have in a topic's records: its own name, and its aliases."""
+    names = [name]
+    for cls in _classes(value):
+        member = value if cls is value.type else value_type(cls)
+        names += [field.encode_name for field in member.fields if field.name == name]
+        if is_model(cls) and (info := cls.model_fields.get(name)):
+            alias = info.validation_alias or name
+            names += [str(getattr(choice, "path", [choice])[0]) for choice in getattr(alias, "choices", [alias])]
+            names.append(info.serialization_alias or name)
+    if (form := row_format(value.type)) is not None:
+        names += [column for column, attribute in form.attributes.items() if attribute == name]
+    return list(dict.fromkeys(names))
+
+
+def _classes(value: ValueType) -> list[Any]:
+    return list(value.union.classes.values()) if value.union else [value.type]
