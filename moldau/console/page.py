@@ -20,13 +20,13 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response
 from moldau.client.admin.tenancy import visible_tenants
 from moldau.client.model import is_authorized
 from moldau.client.pipeline.model import PipelineNode
-from moldau.client.views.store import read_declarations
 from moldau.console.auth.cache import CachedValue
 from moldau.console.auth.sessions import BrowserSession, ClusterLogin
 from moldau.console.monitoring.cluster_monitor import is_allowed_on_cluster, latest_snapshot
 from moldau.console.site import ConsoleOptions, Site
 from moldau.security.acl import AclOperation
 from moldau.security.tenants.tenant import NAME_SEPARATOR
+from moldau.serialization.masks.resolver import MaskResolver
 from moldau.serialization.masks.rules import TopicMask
 
 T = TypeVar("T")
@@ -104,13 +104,14 @@ class PageContext:
         """The pipeline nodes that were blocked or degraded when their health was last checked for this user."""
         return list(self.login.store.get(PROBLEMS, ()))
 
-    def mask_of(self, topic: str) -> TopicMask:
-        """Return what to hide in a topic's records.
+    @property
+    def masks(self) -> MaskResolver:
+        """A new resolver of the masks that apply to this login."""
+        return self.site.masks.resolver(self.login.connection, self.registry)
 
-        If the topic belongs to a materialized view with masked columns, its record keys are hidden too.
-        """
-        mask = self.options.masking.of(topic)
-        return mask.for_view() if mask.value and read_declarations(self.login.connection, [topic]) else mask
+    def mask_of(self, topic: str) -> TopicMask:
+        """Return what to hide in a topic's records."""
+        return self.masks.mask(topic)
 
     def service_option(self, kind: str, url: str = "URL") -> str:
         """Return the command-line option that would add a `connect`, `program` or `projection` URL for this user."""

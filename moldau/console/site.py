@@ -18,6 +18,7 @@ from moldau.console.auth.sessions import BrowserSessions, ClusterLogin
 from moldau.console.auth.single_sign_on import SingleSignOn
 from moldau.console.logs.limits import LogLimits
 from moldau.console.rendering import filters
+from moldau.serialization.masks.resolver import ServerMasks
 from moldau.serialization.masks.rules import MaskingRules
 from moldau.sql.service.limits import SqlLimits
 from moldau.sql.service.queries import QueryService
@@ -87,7 +88,8 @@ class Site:
         self.executor = ThreadPoolExecutor(REFRESHERS, "refresh")
         self.sessions = BrowserSessions(self.executor, options.idle_s)
         self.sign_on = SingleSignOn(options.provider, self.sessions) if options.provider else None
-        self.sql = QueryService(SQL_HANDLER, options.sql, options.masking, SQL_WAIT_S)
+        self.masks = ServerMasks(options.masking, targets)
+        self.sql = QueryService(SQL_HANDLER, options.sql, self.masks, SQL_WAIT_S)
         self._templates = jinja2.Environment(
             loader=jinja2.PackageLoader("moldau.console"),
             autoescape=True,
@@ -100,13 +102,8 @@ class Site:
         self._templates.globals.update(site=self, version=__version__)
 
     def options_of(self, login: ClusterLogin) -> ConsoleOptions:
-        """Return the console's options as they apply to a login.
-
-        The result has only the services of the login's tenant. Its masking rules match a topic's name both with and
-        without the tenant prefix.
-        """
-        options = self.options.for_tenant(login.tenant)
-        return replace(options, masking=options.masking.also_by(login.other_name))
+        """Return the console's options with only the services of a login's tenant."""
+        return self.options.for_tenant(login.tenant)
 
     def url(self, *parts: str, **query: Any) -> str:
         """Return a URL below the console's root."""
@@ -123,6 +120,7 @@ class Site:
     def close(self) -> None:
         self.sessions.close()
         self.sql.close()
+        self.masks.close()
         self.executor.shutdown(wait=False, cancel_futures=True)
 
 

@@ -27,6 +27,7 @@ class LoginTarget:
         self.registry = registry
         self.tls = protocol.endswith("ssl")
         self.connection = without_login(connection)
+        self._own_connection = connection
         self._mechanisms: tuple[str, ...] | None = None
 
     def mechanisms(self) -> tuple[str, ...]:
@@ -34,6 +35,17 @@ class LoginTarget:
         if self._mechanisms is None:
             self._mechanisms = accepted_mechanisms(self.connection, "moldau-login")
         return self._mechanisms
+
+    def own_connection(self) -> Connection | None:
+        """Return the server's own login, or None if the cluster requires a login and the server has none.
+
+        It may have more rights than the user, so never read records with it. Raise Unreachable if the cluster is down.
+        """
+        has_login = self._own_connection.settings.get("security.protocol", "").lower().startswith("sasl")
+        has_login &= any(key.startswith("sasl.") and "mechanism" not in key for key in self._own_connection.settings)
+        if has_login:
+            return self._own_connection
+        return None if self.mechanisms() else self.connection
 
     def with_password(self, user: str, password: str) -> list[Connection]:
         """Return a connection for each accepted password mechanism.

@@ -67,7 +67,7 @@ class EventDisplay:
 
     def _replacement(self, header: bytes) -> str | None:
         """Return the text that replaces a masked header's value, or None if the header is not masked."""
-        return self._mask.headers.get(header.decode()) if self._mask.headers else None
+        return self._mask.header_text(header.decode())
 
     def type_of(self, type: str) -> str:
         """Return an event type for display, or its replacement text if types are masked."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import NamedTuple
 
 from msgspec import structs
@@ -59,7 +60,7 @@ class _LoginPipeline:
     def __init__(self, site: Site, login: ClusterLogin) -> None:
         options = site.options_of(login)
         self._login = login
-        self._masking = options.masking
+        self._masks = partial(site.masks.resolver, login.connection)
         self._is_in_platform = login.tenant == options.own_tenant and len(site.targets) == 1
         self._monitor = PipelineMonitor(
             login.connection,
@@ -99,7 +100,7 @@ class _LoginPipeline:
         # These errors may quote a record of any topic. Their messages are therefore shown only if the user may read all
         # topics and no topic is masked.
         topics = [topic for topic in sample.cluster.topics if not topic.internal]
-        is_masked = self._masking.touches([topic.name for topic in topics])
+        is_masked = self._masks().touches([topic.name for topic in topics])
         may_read = all("READ" in topic.may for topic in topics) and not is_masked
         may_read &= is_authorized(sample.cluster.operations, AclOperation.DESCRIBE_CONFIGS)
         for node in graph.nodes:
@@ -116,6 +117,7 @@ class _LoginPipeline:
         """
         readable = {topic.name for topic in sample.cluster.topics if "READ" in topic.may}
         existing = {topic.name for topic in sample.cluster.topics}
+        masks = self._masks()
 
         def safe(
             errors: Sequence[PipelineError], inputs: Sequence[str], joined: Sequence[str] = ()
@@ -124,7 +126,7 @@ class _LoginPipeline:
             for error in errors:
                 topics = [*joined, *([error.record.topic] if error.record else inputs)]
                 # Check the masking rules of all inputs, because after a join a record may have fields from any of them.
-                if self._masking.touches([*topics, *inputs]) and error.reason in ("", "broken"):
+                if error.reason in ("", "broken") and masks.touches([*topics, *inputs]):
                     shown.append(without_message(error, _MASKED))
                 elif all(topic in readable or (sample.shows_missing and topic not in existing) for topic in topics):
                     shown.append(error if topics or sample.shows_missing else without_message(error))

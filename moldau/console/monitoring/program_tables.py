@@ -11,7 +11,7 @@ A masked column can be neither sorted nor looked up, because either would reveal
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from typing import Any, NamedTuple
@@ -31,12 +31,10 @@ from moldau.console.services import TIMEOUT_S, registry
 from moldau.console.site import ConsoleOptions
 from moldau.console.sql.messages import ReadableTable
 from moldau.core.base.errors import MoldauError
+from moldau.serialization.masks.inheritance import reaches
 from moldau.serialization.masks.paths import FieldPaths, with_renames
 from moldau.serialization.masks.rules import FieldMask, TopicMask, mask_fields
 
-# Kafka Connect and Debezium wrap rows in these fields. A masking rule may start with one of them, although a program's
-# table has only the unwrapped fields.
-_ENVELOPES = ("payload", "before", "after")
 LIMITS = ("100", "1000", "10000")  # the row limits that the page offers; a program returns at most 10,000 rows
 CELL_MAX = 500  # longer cells are cut to this many characters
 
@@ -86,7 +84,7 @@ def read_table(context: PageContext, url: str, program: ProgramReport, table: Ta
     """
     query = context.query
     options = context.options
-    if (masks := _table_masks(options, program, table, partial(_topic_mask, context))) is None:
+    if (masks := _TableMasks(context).of(program, table)) is None:
         raise PageError("With masking rules, reading a table needs DESCRIBE on all topics of its program.", 403)
     client = PartClient(_configured_url(options, url), context.login.connection.settings, TIMEOUT_S)
 
@@ -143,52 +141,62 @@ def readable_tables(context: PageContext) -> list[ReadableTable]:
         return []
     sample = pipeline_view(context).value.sample
     readable = {topic.name for topic in sample.cluster.topics if "READ" in topic.may}
-    mask_of = cache(partial(_topic_mask, context))
+    table_masks = _TableMasks(context)
     return [
         ReadableTable(part.name, _configured_url(options, part.url), table, masks)
         for part in sorted(sample.programs, key=lambda part: bool(part.problem))
         if part.report is not None
         for table in part.report.tables
-        if table.changelog in readable and (masks := _table_masks(options, part.report, table, mask_of)) is not None
+        if table.changelog in readable and (masks := table_masks.of(part.report, table)) is not None
     ]
 
 
-def _table_masks(
-    options: ConsoleOptions, program: ProgramReport, table: TableReport, mask_of: Callable[[str], TopicMask]
-) -> list[TopicMask] | None:
-    """Return the masks that apply to a program's table.
+class _TableMasks:
+    """Finds the masks that apply to the tables of programs, for one page or query."""
 
-    Return None if there are masking rules, and some of the program's topics are hidden from the user. The rules for
-    those topics cannot be looked up.
-    """
-    if program.has_hidden_topics and options.masking.touches(()):
-        return None
-    topics = (*program.source_topics, *program.joined_topics, *program.outputs)
-    # A view may share its aggregation's changelog. A rule for the changelog of its own name still applies.
-    changelogs = dict.fromkeys([table.changelog, f"{program.name}-{table.name}-changelog"])
-    return [*map(options.masking.of, changelogs), *map(mask_of, topics)]
+    def __init__(self, context: PageContext) -> None:
+        self._context = context
+        self._masks = context.masks
+        self._topic_mask = cache(self._read_topic_mask)
 
+    def of(self, program: ProgramReport, table: TableReport) -> list[TopicMask] | None:
+        """Return the masks that apply to a program's table.
 
-def _topic_mask(context: PageContext, topic: str) -> TopicMask:
-    """Return a topic's masking rules, extended to the other names of fields in its schemas or source database."""
-    mask, names = context.options.masking.of(topic), FieldPaths()
-    if not any(rule.fields for rule in mask.value):
-        return mask
-    if context.registry:
+        Return None if there are masking rules, and some of the program's topics are hidden from the user. The rules for
+        those topics cannot be looked up.
+        """
+        if program.has_hidden_topics and self._masks.touches(()):
+            return None
+        # A view may share its aggregation's changelog. A rule for the changelog of its own name still applies.
+        changelogs = dict.fromkeys([table.changelog, f"{program.name}-{table.name}-changelog"])
+        # What the program's own topics inherit is left out, because the table's origins say that more precisely.
+        return [
+            *map(self._masks.own_mask, changelogs),
+            *(self._topic_mask(topic, is_input=True) for topic in (*program.source_topics, *program.joined_topics)),
+            *(self._topic_mask(topic, is_input=False) for topic in program.outputs),
+        ]
+
+    def _read_topic_mask(self, topic: str, *, is_input: bool) -> TopicMask:
+        """Return a topic's masking rules, extended to the other names of fields in its schemas or source database."""
+        context = self._context
+        mask = self._masks.masks([topic])[topic] if is_input else self._masks.own_mask(topic)
+        if not any(rule.fields for rule in mask.value):
+            return mask
+        names = FieldPaths()
+        if context.registry:
+            try:
+                with registry(context) as client:
+                    names.add_subjects(client, [f"{topic}-value"])
+            except (ValueError, MoldauError, PageError):
+                return replace(mask, value=[FieldMask(whole=True, text="Hidden: the schema registry cannot be read.")])
         try:
-            with registry(context) as client:
-                names.add_subjects(client, [f"{topic}-value"])
-        except (ValueError, MoldauError, PageError):
-            return replace(mask, value=[FieldMask(whole=True, text="Hidden: the schema registry cannot be read.")])
-    try:
-        synonyms = with_renames(names.synonyms, newest_headers(context, topic))
-        # `context.mask_of` gives another mask only if a materialized view writes the topic. The view's table may show
-        # the record key as the column `_key`, so mask that column too.
-        if context.mask_of(topic) != mask:
-            mask = replace(mask, value=[replace(rule, fields=(*rule.fields, ("_key",))) for rule in mask.value])
-    except MoldauError:
-        return replace(mask, value=[FieldMask(whole=True, text=f"Hidden: the topic {topic} cannot be read.")])
-    return replace(mask, value=[replace(rule, fields=rule.paths(synonyms)) for rule in mask.value])
+            synonyms = with_renames(names.synonyms, newest_headers(context, topic))
+            # A view's table may show the record key as the column `_key`, so mask that column too.
+            if self._masks.own_mask(topic).value and self._masks.is_view(topic):
+                mask = replace(mask, value=[replace(rule, fields=(*rule.fields, ("_key",))) for rule in mask.value])
+        except MoldauError:
+            return replace(mask, value=[FieldMask(whole=True, text=f"Hidden: the topic {topic} cannot be read.")])
+        return replace(mask, value=[replace(rule, fields=rule.paths(synonyms)) for rule in mask.value])
 
 
 def _configured_url(options: ConsoleOptions, url: str) -> str:
@@ -231,19 +239,9 @@ def _replacements(mask: TopicMask, origin: ColumnOrigin) -> list[str]:
     """Return the replacement texts of the masking rules that cover any input of a column."""
     if origin.is_unknown:
         return [*(rule.text for rule in (*mask.value, *mask.key)), *dict(mask.headers).values()]
-    rules = [rule for rule in mask.value if any(_reaches(path, origin) for path in rule.fields)]
+    is_reached = partial(reaches, fields=origin.fields, is_nested=origin.is_nested)
+    rules = [rule for rule in mask.value if any(map(is_reached, rule.fields))]
     return [rule.text for rule in (*rules, *(mask.key if origin.has_key else ()))]
-
-
-def _reaches(path: Sequence[str], origin: ColumnOrigin) -> bool:
-    """Return whether a masked field path may cover one of the fields that a column is computed from."""
-    if not path:
-        return bool(origin.fields)
-    name = path[0].lower()
-    is_wildcard = path[0] in ("*", "**")
-    if (is_wildcard and origin.is_nested) or any(name in field.lower().split(".") for field in origin.fields):
-        return True
-    return (is_wildcard or name in _ENVELOPES) and _reaches(path[1:], origin)
 
 
 def _touches(rule: FieldMask, field: str) -> bool:

@@ -91,7 +91,7 @@ def show_one(context: PageContext) -> Response:
     except ConnectRejected:
         offsets = []  # an older or starting worker cannot report offsets
     may_see = context.may(AclOperation.DESCRIBE_CONFIGS)
-    if not may_see or context.options.masking.touches(connector_topics(connector.config)):
+    if not may_see or context.masks.touches(connector_topics(connector.config)):
         connector = _without_error_messages(connector)
     return context.page(
         "connector.html",

@@ -128,11 +128,15 @@ class DisplayDecoder:
         self._mask = mask
         self._decode = decode
 
+    def use_mask(self, mask: TopicMask) -> None:
+        """Apply another mask to the following records."""
+        self._mask = mask
+
     def shown(self, partition: int, record: Record) -> DisplayRecord:
         """Return a record decoded and masked for display."""
         mask = self._mask_of(record) if self._mask else self._mask
         pairs = [(name, None if value is None else bytes(value)) for name, value in record.headers]
-        key = self._content(record.key, pairs, mask.key, is_key=True)
+        key = self._content(record.key, pairs, self._key_rules(mask, record.key, pairs), is_key=True)
         value = self._content(record.value, pairs, mask.value, is_key=False)
         headers = [(name, self._header(mask, name, content)) for name, content in pairs]
         size = len(record.key or b"") + len(record.value or b"")
@@ -161,6 +165,13 @@ class DisplayDecoder:
             mask = replace(mask, value=[*mask.value, FieldMask(fields=((PERSONAL_ENVELOPE,),))])
         return mask
 
+    def _key_rules(self, mask: TopicMask, key: Any, headers: Headers) -> Sequence[FieldMask]:
+        """Return the rules for one record's key."""
+        if not mask.key_fields or key is None:
+            return mask.key
+        content = self._decoded(bytes(key), headers, is_key=True) or plain(bytes(key))
+        return mask.key_rules(has_fields=content.structured or content.kind == "bytes" or bool(content.problem))
+
     def _header(self, mask: TopicMask, name: str, value: bytes | None) -> DisplayContent:
         """Return a header's value for display, or its replacement text if the header is masked."""
         instead = mask.header_text(name)
@@ -180,7 +191,7 @@ class DisplayDecoder:
             return NULL
         data = bytes(data)
         for part in parts:
-            if part.whole:
+            if part.whole and not part.shown:
                 return DisplayContent("masked", part.text, part.text, None)
         chosen = self._key_format if is_key else self._value_format
         if chosen is not None and not parts:

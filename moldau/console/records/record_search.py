@@ -121,6 +121,8 @@ class RecordSearch:
     records: DisplayDecoder
     ended: Event
     now_s: Callable[[], float] = time.monotonic
+    # It is called before fetched records are shown. A program may have declared new origins for them.
+    refresh_mask: Callable[[], None] = lambda: None
     _scanned: int = 0
     _matched: int = 0
     _skipped: int = 0
@@ -308,10 +310,13 @@ class RecordSearch:
     def _read(self, wait_s: float) -> list[FetchedPartition]:
         """Fetch more records. If retention has deleted the next offset, continue at the start of the log."""
         try:
-            return self.reader.read(wait_s)
+            parts = self.reader.read(wait_s)
         except OffsetOutOfRange as gone:
             self.reader.seek(self.reader.offsets([gone.key], EARLIEST))
             return []
+        if self.wanted.start == LIVE and any(part.batches for part in parts):
+            self.refresh_mask()
+        return parts
 
     def _limit_reached(self) -> str:
         """Return why the search must stop, or an empty string if it may continue."""

@@ -6,6 +6,7 @@
     key = true                            # or a list of fields
     headers = ["token"]
     text = "hidden"                       # the replacement
+    release = ["domain"]                  # fields that are shown although they are derived from masked ones
 
 A field is a dotted path. `*` matches any name or list item, and `**` matches any depth. A path may skip lists, so
 `cards.number` matches the number of every card. A field whose name contains a dot, such as `bank.iban`, is treated as
@@ -18,7 +19,7 @@ client with READ on the topic sees everything.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from itertools import product
 from pathlib import Path
@@ -34,20 +35,22 @@ from moldau.serialization.changes.headers import TEXTS_HEADER, VALUES_HEADER
 from moldau.serialization.schemas.exact_json import OPAQUE_BYTES, UNKNOWN_FIELDS
 
 HIDDEN = "•••"
+ANY_HEADER = "\0"  # no rule has this name
 UNDECODED = "Hidden: some fields of this topic are masked, and this data cannot be decoded to mask them."
 _OPAQUE_FIELDS = (("**", OPAQUE_BYTES), ("**", UNKNOWN_FIELDS))  # always hidden, as they may contain masked data
-_KEYS = frozenset({"topics", "value", "key", "headers", "text"})
+_KEYS = frozenset({"topics", "value", "key", "headers", "text", "release"})
 
 FieldPath = tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class FieldMask:
-    """What to hide in a key or value: all of it, or some fields."""
+    """What to hide in a key or value: all of it, or some fields. With `whole`, only the fields `shown` are kept."""
 
     whole: bool = False
     fields: tuple[FieldPath, ...] = ()
     text: str = HIDDEN
+    shown: frozenset[str] = frozenset()
 
     def __bool__(self) -> bool:
         return self.whole or bool(self.fields)
@@ -59,14 +62,23 @@ class FieldMask:
 
 @dataclass(frozen=True, slots=True)
 class TopicMask:
-    """What to hide in one topic's records."""
+    """What to hide in one topic's records.
+
+    `headers` has the replacement for each hidden header, by its name in lower case or by ANY_HEADER. `key_fields` apply
+    only to keys that have fields, so a key that is plain text or a number is shown.
+    """
 
     key: Sequence[FieldMask] = ()
     value: Sequence[FieldMask] = ()
     headers: Mapping[str, str] = ()  # type: ignore[assignment]
+    key_fields: Sequence[FieldMask] = ()
 
     def __bool__(self) -> bool:
-        return bool(self.key or self.value or self.headers)
+        return bool(self.key or self.value or self.headers or self.key_fields)
+
+    def key_rules(self, *, has_fields: bool) -> Sequence[FieldMask]:
+        """Return the rules for one key. A key that cannot be decoded counts as one that has fields."""
+        return [*self.key, *self.key_fields] if has_fields else self.key
 
     def for_view(self) -> TopicMask:
         """Return the mask for a view's topic. It hides the whole record key if any rule applies to the value.
@@ -75,7 +87,7 @@ class TopicMask:
         columns that the view does not select.
         """
         hidden = [FieldMask(whole=True, text=rule.text) for rule in self.value]
-        return TopicMask([*self.key, *hidden], self.value, self.headers)
+        return replace(self, key=[*self.key, *hidden])
 
     def header_text(self, name: str) -> str | None:
         """Return the text that replaces a header's value, or None if the header is shown.
@@ -83,8 +95,9 @@ class TopicMask:
         The capture connectors copy column values into the headers VALUES_HEADER and TEXTS_HEADER. Both are therefore
         hidden if any masking rule applies to the record's value.
         """
-        if name.lower() in self.headers:
-            return self.headers[name.lower()]
+        for hidden in (name.lower(), ANY_HEADER):
+            if hidden in self.headers:
+                return self.headers[hidden]
         return self.value[0].text if self.value and name in (VALUES_HEADER, TEXTS_HEADER) else None
 
 
@@ -95,38 +108,58 @@ class _Rule:
     value: FieldMask
     headers: tuple[str, ...]
     text: str
+    released: tuple[str, ...] = ()
 
 
 class MaskingRules:
-    """The masking rules from one file, which can be looked up by topic."""
+    """The masking rules from one file, which can be looked up by topic. The object is false if it has no rules.
 
-    def __init__(self, rules: Sequence[_Rule] = (), other_name: Callable[[str], str] = str) -> None:
+    `follows_origins` says whether the rules also apply to derived data. `MaskResolver` implements that.
+    """
+
+    def __init__(
+        self, rules: Sequence[_Rule] = (), other_name: Callable[[str], str] = str, *, follows_origins: bool = False
+    ) -> None:
         self._rules = rules
         self._other_name = other_name
+        self.follows_origins = follows_origins
+
+    def __bool__(self) -> bool:
+        return bool(self._rules)
 
     def also_by(self, other_name: Callable[[str], str]) -> MaskingRules:
         """Return a copy of the rules that also applies to a topic if they match `other_name(topic)`.
 
         `other_name` is called only if there are rules.
         """
-        return MaskingRules(self._rules, other_name)
+        return MaskingRules(self._rules, other_name, follows_origins=self.follows_origins)
 
-    def touches(self, topics: Sequence[str]) -> bool:
-        """Return whether any of the topics has masking rules.
-
-        An empty list means that the topics are unknown. The result is then whether any rule exists.
-        """
-        return any(self.of(topic) for topic in topics) if topics else bool(self._rules)
+    def following_origins(self, follows_origins: bool = True) -> MaskingRules:
+        """Return a copy of the rules with another value of `follows_origins`."""
+        return MaskingRules(self._rules, self._other_name, follows_origins=follows_origins)
 
     def of(self, topic: str) -> TopicMask:
-        """Return the combined masking rules for a topic."""
-        names = {topic, self._other_name(topic)} if self._rules else ()
-        rules = [rule for rule in self._rules if any(fnmatchcase(name, glob) for name in names for glob in rule.topics)]
+        """Return the combined rules that name a topic. They do not include what the topic inherits."""
+        rules = self._matching(topic)
         return TopicMask(
             [rule.key for rule in rules if rule.key],
             [rule.value for rule in rules if rule.value],
             {name.lower(): rule.text for rule in rules for name in rule.headers},
         )
+
+    def released(self, topic: str) -> frozenset[str]:
+        """Return the fields of a topic that inherit no mask."""
+        return frozenset(name for rule in self._matching(topic) for name in rule.released)
+
+    def _matching(self, topic: str) -> list[_Rule]:
+        names = {topic, self._other_name(topic)} if self._rules else ()
+        return [rule for rule in self._rules if any(fnmatchcase(name, glob) for name in names for glob in rule.topics)]
+
+
+def column_rules(topic: str, column: str) -> MaskingRules:
+    """Return rules that mask only one column of one topic, and follow it."""
+    rule = _Rule((topic,), FieldMask(), _part("the column", [column], HIDDEN), (), HIDDEN)
+    return MaskingRules([rule], follows_origins=True)
 
 
 def read(path: str) -> MaskingRules:
@@ -155,9 +188,11 @@ def _rule(where: str, table: Any) -> _Rule:
     if not _names(headers) or not isinstance(text, str):
         raise ConfigError(f"{where}: headers must be a list of names, and text a string")
     key, value = (_part(f"{where}: {name}", table.get(name, False), text) for name in ("key", "value"))
-    if not key and not value and not headers:
+    if not _names(released := table.get("release", [])):
+        raise ConfigError(f"{where}: release must be a list of columns, such as ['domain']")
+    if not (key or value or headers or released):
         raise ConfigError(f"{where}: the rule hides nothing; set value, key or headers")
-    return _Rule(tuple(topics), key, value, tuple(headers), text)
+    return _Rule(tuple(topics), key, value, tuple(headers), text, tuple(released))
 
 
 def _part(where: str, setting: Any, text: str) -> FieldMask:
@@ -180,7 +215,9 @@ def apply_rules(rules: Sequence[FieldMask], synonyms: Mapping[str, frozenset[str
         return value
     for rule in rules:
         if rule.whole:
-            return rule.text
+            if not rule.shown or not isinstance(value, dict):
+                return rule.text
+            value = {name: field for name, field in value.items() if name in rule.shown}
     if not isinstance(value, dict | list):
         return UNDECODED
     try:

@@ -13,6 +13,7 @@ import msgspec
 from moldau.client.errors import LoginFailed, Unreachable
 from moldau.client.net.user_logins import LoginTarget, first_accepted
 from moldau.core.base.errors import ConfigError, KafkaError
+from moldau.serialization.masks.resolver import ServerMasks
 from moldau.serialization.masks.rules import MaskingRules
 from moldau.sql.errors import ClusterError, LimitExceeded, QueryCancelled, QueryError
 from moldau.sql.postgres.protocol.copy_statement import CopyOptions
@@ -108,7 +109,8 @@ class Backend:
 
     def __init__(self, target: LoginTarget, limits: SqlLimits, masking: MaskingRules) -> None:
         self._target = target
-        self._service = QueryService(_HANDLER, limits, masking)
+        self._masks = ServerMasks(masking, [target])
+        self._service = QueryService(_HANDLER, limits, self._masks)
 
     def needs_password(self) -> bool:
         """Return whether the cluster has logins. Raise Unreachable if it is down.
@@ -176,3 +178,4 @@ class Backend:
 
     def close(self) -> None:
         self._service.close()
+        self._masks.close()

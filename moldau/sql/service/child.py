@@ -5,19 +5,18 @@ from __future__ import annotations
 import json
 import os
 import pickle
+import queue
 import resource
 import socket
 import threading
 import traceback
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from functools import lru_cache, partial
+from functools import partial
 from typing import Any, Protocol
 
-from moldau.client.admin.tenancy import other_name
 from moldau.client.config import Connection
-from moldau.client.views.store import read_declarations
-from moldau.serialization.masks.rules import MaskingRules
+from moldau.serialization.masks.rules import TopicMask
 from moldau.serialization.registry_client import registry_client
 from moldau.sql import Database, Limits
 from moldau.sql.service.frames import HEADER, PAYLOAD_BYTES_MAX, Kind, frame
@@ -27,6 +26,7 @@ from moldau.sql.service.record_masks import record_mask
 from moldau.sql.topics.decoding import RecordMask
 
 THREADS = 2
+_MASKS_MAX = 1000
 
 
 class Handler(Protocol):
@@ -38,21 +38,27 @@ class Handler(Protocol):
         """Run a job, and return its output. The output also reports failures, except for fatal ones."""
 
 
-def open_database(login: ProcessLogin, limits: SqlLimits, masking: MaskingRules, **options: Any) -> Database:
-    """Return a locked-down database with the login and the masking rules. `options` are passed to Database.
+def open_database(
+    login: ProcessLogin, limits: SqlLimits, mask_of: Callable[[str], TopicMask] | None, **options: Any
+) -> Database:
+    """Return a locked-down database with the login and its masks. `options` are passed to Database.
 
     DuckDB gets half of the memory limit. The rest is for Python, for decoding records and for the cache of views.
     """
-    rules = masking.also_by(lambda topic: other_name(topic, login.tenant, lambda: login.tenants))
-    connection = Connection(login.bootstrap, login.settings, login.timeout_s)
+    masks: dict[str, tuple[TopicMask, RecordMask | None]] = {}
 
-    # Return the same object for the same topic, because the cache of views compares masks by identity.
-    @lru_cache(1000)
-    def cached_mask(topic: str, is_view: bool) -> RecordMask | None:
-        return record_mask(rules.of(topic).for_view() if is_view else rules.of(topic))
+    def current_mask(topic: str) -> RecordMask | None:
+        """Return the same object while a topic's mask is unchanged, because the cache of views compares identities."""
+        assert mask_of is not None
+        mask = mask_of(topic)
+        if topic not in masks or masks[topic][0] != mask:
+            if len(masks) >= _MASKS_MAX:
+                masks.clear()
+            masks[topic] = mask, record_mask(mask)
+        return masks[topic][1]
 
     return Database(
-        connection,
+        Connection(login.bootstrap, login.settings, login.timeout_s),
         registry_client(login.registry, login.settings) if login.registry else None,
         limits=Limits(
             memory_bytes=limits.memory_bytes // 2,
@@ -61,7 +67,7 @@ def open_database(login: ProcessLogin, limits: SqlLimits, masking: MaskingRules,
             is_locked=True,
             view_cache_bytes=limits.cache_bytes,
         ),
-        masks=lambda topic: cached_mask(topic, bool(rules.of(topic).value and read_declarations(connection, [topic]))),
+        masks=current_mask if mask_of else None,
         **options,
     )
 
@@ -80,10 +86,18 @@ def serve(new_handler: Callable[[Callable[..., Database], str], Handler]) -> Non
     """Respond to the parent's frames, until the parent closes the socket that is this process's standard input."""
     parent = socket.socket(fileno=0)
     sending = threading.Lock()
+    asking = threading.Lock()
+    masks = queue.SimpleQueue[TopicMask]()
 
     def send(kind: Kind, payload: bytes | memoryview = b"") -> None:
         with sending:
             parent.sendall(frame(kind, payload))
+
+    def ask_mask(topic: str) -> TopicMask:
+        """Get a mask from the parent, which may use a login that this process must not have."""
+        with asking:
+            send(Kind.MASK, json.dumps(topic).encode())
+            return masks.get()
 
     def run(job: Any) -> None:
         try:
@@ -103,11 +117,14 @@ def serve(new_handler: Callable[[Callable[..., Database], str], Handler]) -> Non
         while header := frames.read(HEADER.size):
             kind, length = HEADER.unpack(header)
             if kind == Kind.LOGIN:
-                login, limits, masking = pickle.loads(frames.read(length))
+                login, limits, has_masks = pickle.loads(frames.read(length))
                 _lower_limit(resource.RLIMIT_FSIZE, limits.memory_bytes)  # limits the file that holds a result
-                handler = new_handler(partial(open_database, login, limits, masking), login.user)
+                opener = partial(open_database, login, limits, ask_mask if has_masks else None)
+                handler = new_handler(opener, login.user)
             elif kind == Kind.JOB:
                 executor.submit(run, pickle.loads(frames.read(length)))
+            elif kind == Kind.MASK:
+                masks.put(pickle.loads(frames.read(length)))
             elif kind == Kind.CANCEL:
                 handler.database.cancel()
             else:

@@ -15,13 +15,14 @@ PAYLOAD_BYTES_MAX = 1 << 20  # applies only to the frames of a child
 
 
 class Kind(IntEnum):
-    LOGIN = 0  # the parent's first frame: a ProcessLogin, the SqlLimits and the MaskingRules
+    LOGIN = 0  # the parent's first frame: a ProcessLogin, the SqlLimits, and whether there are masking rules
     JOB = 1  # from the parent
     CANCEL = 2  # from the parent
     PROGRESS = 3  # an empty request from the parent, or the child's response: [records, total]
     OUTPUT = 4  # from the child: the next piece of the job's output
     DONE = 5  # from the child
     OUT_OF_MEMORY = 6  # from the child, instead of DONE
+    MASK = 7  # a topic's name from the child, or the parent's response: its TopicMask
 
 
 def frame(kind: Kind, payload: bytes | memoryview = b"") -> bytes:

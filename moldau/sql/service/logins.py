@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from moldau.client.admin.tenancy import own_tenant, visible_tenants
+from moldau.client.admin.tenancy import own_tenant
 from moldau.client.config import Connection, split_address
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.net.http_client import parse_base_url
@@ -25,10 +25,7 @@ _RESOLVER_FILES = ("/etc/hosts", "/etc/resolv.conf", "/etc/nsswitch.conf", "/etc
 
 @dataclass(frozen=True, slots=True)
 class ProcessLogin:
-    """Everything that a query process is bound to. Two queries share a process only if all fields are equal.
-
-    `tenants` has the names of the cluster's tenants, or None if they are unknown. Masking rules need these names.
-    """
+    """Everything that a query process is bound to. Two queries share a process only if all fields are equal."""
 
     user: str
     bootstrap: str
@@ -36,7 +33,6 @@ class ProcessLogin:
     timeout_s: float
     registry: str
     tenant: str
-    tenants: list[str] | None
     access: Access
 
     @property
@@ -62,7 +58,7 @@ class QueryLogin:
         self._ports = {_DNS_PORT, *(parse_base_url(url, "an address").port for url in (registry, *programs) if url)}
         self._ports.update(split_address(server)[1] for server in connection.bootstrap.split(","))
 
-    def checked(self, needs_tenants: bool, now_s: Callable[[], float] = time.monotonic) -> ProcessLogin:
+    def checked(self, now_s: Callable[[], float] = time.monotonic) -> ProcessLogin:
         """Return the login for a query process. Log in at the broker again if the last check is RECHECK_S old.
 
         A query process keeps its broker connections open. Without this check, a changed password would keep working.
@@ -74,7 +70,6 @@ class QueryLogin:
             with BrokerPool(connection) as brokers:
                 self._ports.update([port for _, port in brokers.nodes().values()])
                 tenant = self.latest.tenant if self.latest else own_tenant(brokers)
-                tenants = visible_tenants(brokers) if needs_tenants and not tenant else None
             settings = with_current_pem(connection.settings)
             self.latest = ProcessLogin(
                 self._user,
@@ -83,7 +78,6 @@ class QueryLogin:
                 connection.timeout_s,
                 self._registry,
                 tenant,
-                tenants,
                 self._access(),
             )
             self._due_s = now_s() + RECHECK_S

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import math
 import os
+import pickle
 import re
 import socket
 import subprocess
@@ -21,6 +22,7 @@ import msgspec
 
 from moldau.client.pipeline.failed_feeds import FEEDS_DIR
 from moldau.core.base import macos
+from moldau.serialization.masks.rules import TopicMask
 from moldau.sql.errors import LimitExceeded, QueryCancelled
 from moldau.sql.service.frames import HEADER, PAYLOAD_BYTES_MAX, Kind, frame
 from moldau.sql.service.kernel_cache import KernelCacheCopy
@@ -77,7 +79,12 @@ class QueryProcess:
             self.child.kill()
 
     def run(
-        self, request: bytes, limits: SqlLimits, stop_reason: Callable[[], str], on_progress: Callable[[int, int], None]
+        self,
+        request: bytes,
+        limits: SqlLimits,
+        stop_reason: Callable[[], str],
+        on_progress: Callable[[int, int], None],
+        mask_of: Callable[[str], TopicMask],
     ) -> Iterator[bytearray]:
         """Send the frames in `request`, which start a job, and yield the job's output in pieces.
 
@@ -89,9 +96,7 @@ class QueryProcess:
         # process was waiting for a job.
         if self._kernels is None:
             self._kernels = KernelCacheCopy(self._kernel_directory)
-        self._socket.settimeout(limits.timeout_s)
-        self._socket.sendall(request)
-        self._socket.settimeout(WATCH_S)
+        self._send(request, limits.timeout_s)
         watched_s = reported_s = time.monotonic()
         reason = ""
         kill_s = math.inf
@@ -109,6 +114,9 @@ class QueryProcess:
                 yield payload
             elif kind == Kind.PROGRESS:
                 on_progress(*msgspec.json.decode(payload, type=tuple[int, int]))
+            elif kind == Kind.MASK:
+                mask = mask_of(msgspec.json.decode(payload, type=str))
+                self._send(frame(Kind.MASK, pickle.dumps(mask)), limits.timeout_s)
             if is_due:
                 watched_s = now_s
                 if reason := reason or stop_reason():
@@ -124,6 +132,12 @@ class QueryProcess:
                 reported_s = now_s
         if reason:
             raise QueryCancelled(reason)
+
+    def _send(self, frames: bytes, timeout_s: float) -> None:
+        """Send frames that may be too large for the socket's buffer."""
+        self._socket.settimeout(timeout_s)
+        self._socket.sendall(frames)
+        self._socket.settimeout(WATCH_S)
 
     def _receive(self) -> tuple[int | None, bytearray]:
         """Return the kind and payload of the next buffered frame.

@@ -10,12 +10,14 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterable
+from functools import cache
 from tempfile import SpooledTemporaryFile
 
 import msgspec
 
+from moldau.client.config import Connection
 from moldau.core.base.errors import ConfigError
-from moldau.serialization.masks.rules import MaskingRules
+from moldau.serialization.masks.resolver import ServerMasks
 from moldau.sql.errors import LimitExceeded, QueryCancelled, QueryError
 from moldau.sql.service.frames import Kind, frame
 from moldau.sql.service.limits import SqlLimits
@@ -36,9 +38,9 @@ class QueryService:
     process. The constructor raises ConfigError if the limits require a sandbox that this machine cannot provide.
     """
 
-    def __init__(self, handler: str, limits: SqlLimits, masking: MaskingRules, wait_s: float = math.inf) -> None:
+    def __init__(self, handler: str, limits: SqlLimits, masks: ServerMasks, wait_s: float = math.inf) -> None:
         self.limits = limits
-        self._masking = masking
+        self._masks = masks
         self._wait_s = wait_s
         wants_sandbox = limits.sandbox != "off" and limits.queries_max > 0
         if wants_sandbox and (gap := sandbox_gap()):
@@ -78,13 +80,15 @@ class QueryService:
                 raise QueryCancelled(reason)
 
         checked = self.checked(login)
+        connection = Connection(checked.bootstrap, checked.settings, checked.timeout_s)
+        mask_of = cache(self._masks.resolver(connection, checked.registry).mask)
         request = frame(Kind.JOB, pickle.dumps(job))
         try:
             with self._pool.take(checked, check_wait) as process:
                 if process.login is None:
                     process.login = checked
-                    request = frame(Kind.LOGIN, pickle.dumps((checked, limits, self._masking))) + request
-                return self._collect(process.run(request, limits, stop_reason, on_progress))
+                    request = frame(Kind.LOGIN, pickle.dumps((checked, limits, bool(self._masks.rules)))) + request
+                return self._collect(process.run(request, limits, stop_reason, on_progress, mask_of))
         except (OSError, RuntimeError, subprocess.TimeoutExpired, msgspec.DecodeError):
             log.exception("the process of a SQL query failed")
             raise QueryError("The query's process failed: see the server's log.") from None
@@ -92,7 +96,7 @@ class QueryService:
     def checked(self, login: QueryLogin) -> ProcessLogin:
         """Return the login as the broker has recently confirmed it. Raise MoldauError if the broker does not."""
         previous = login.latest
-        checked = login.checked(needs_tenants=self._masking.touches(()))
+        checked = login.checked()
         if previous is not None and previous.settings != checked.settings:
             self._pool.forget(previous.settings)  # these processes have an outdated token or certificate
         return checked

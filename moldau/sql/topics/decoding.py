@@ -52,6 +52,11 @@ class DecodedRecord(NamedTuple):
 RecordMask = Callable[[DecodedRecord], DecodedRecord]
 
 
+def value_mask(mask: RecordMask | None) -> RecordMask | None:
+    """Return the mask, or None if its attribute `masks_values` is false. Values can then be read by column."""
+    return mask if getattr(mask, "masks_values", True) else None
+
+
 class _Payload(NamedTuple):
     value: Any
     types: ColumnType = UNKNOWN_TYPE

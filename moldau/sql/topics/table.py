@@ -26,7 +26,7 @@ from moldau.sql.errors import QueryError
 from moldau.sql.filters import NULL, OFFSET, PARTITION, TIMESTAMP, Mask
 from moldau.sql.run import QueryRun
 from moldau.sql.tables import Scan, ScannedTable
-from moldau.sql.topics.decoding import DECODING_HEADERS, RecordMask, TopicDecoder
+from moldau.sql.topics.decoding import DECODING_HEADERS, RecordMask, TopicDecoder, value_mask
 from moldau.sql.topics.log import positions, selected
 from moldau.streams.columnar.headers import Header, unpack_headers
 from moldau.streams.columnar.records import RecordColumns, ValueSpans
@@ -168,12 +168,13 @@ class TopicBatch:
 
     @cached_property
     def _is_plain(self) -> bool:
-        """Whether no mask applies and no header affects the decoding of the records."""
-        return self.reader.decoder.mask is None and not self.may_have_header(*DECODING_HEADERS)
+        """Whether no mask applies to the values, and no header affects their decoding."""
+        return value_mask(self.reader.decoder.mask) is None and not self.may_have_header(*DECODING_HEADERS)
 
     def _texts(self, data: pa.Array, *, is_key: bool) -> pa.Array:
         """Convert raw keys or values to a string array, decoding and masking them where needed."""
-        if self._is_plain and not pc.match_substring_regex(data, _NEEDS_DECODING).true_count:
+        is_plain = self._is_plain and not (is_key and self.reader.decoder.mask)
+        if is_plain and not pc.match_substring_regex(data, _NEEDS_DECODING).true_count:
             with suppress(pa.ArrowInvalid):
                 return data.cast(pa.string())
         whole = self.reader.decoder.whole

@@ -14,7 +14,7 @@ from moldau.client.views.declaration import ViewDeclaration
 from moldau.sql.documents.usage import FieldUsage
 from moldau.sql.run import QueryRun
 from moldau.sql.tables import Origin, Scan, ScannedTable
-from moldau.sql.topics.decoding import RecordMask
+from moldau.sql.topics.decoding import RecordMask, value_mask
 from moldau.sql.topics.latest import NewestRecords
 from moldau.sql.topics.table import RECORD_COLUMNS, Reading, TopicBatch, TopicReader, checked_batches
 from moldau.sql.views.cache import ViewCache
@@ -33,7 +33,7 @@ def view_table(
     is_strict: bool,
 ) -> ScannedTable:
     """Return a view's topic as a table with the declared columns. See `ViewRows` for `is_strict`."""
-    rows = ViewRows(run, view, mask, is_strict=is_strict)
+    rows = ViewRows(run, view, value_mask(mask), is_strict=is_strict)
     declared = _declared_table(rows, TopicReader(run, view.topic, mask), reading, cache)
     if run.infers_view_types:
         return inferred_table(run, rows, declared, view.columns)
@@ -43,7 +43,8 @@ def view_table(
     read_directly = [column for column in used if usage.names(column, after=r'(?!["\s]*->>)')]
     texts = [column for column in used if str(rows.types[column]) == "VARCHAR"]
     # A mask can give several rows the same key.
-    has_key = reading is Reading.TABLE and mask is None and view.has_row_keys and set(view.key) <= set(view.columns)
+    has_key = reading is Reading.TABLE and not value_mask(mask) and view.has_row_keys
+    has_key &= set(view.key) <= set(view.columns)
     return replace(
         declared,
         origin=Origin(tuple(view.key)) if has_key else None,

@@ -12,10 +12,13 @@ from typing import Any
 import msgspec
 import pytest
 
+from moldau.client.config import Connection
 from moldau.client.pipeline.parts import PartAddress
 from moldau.console.monitoring.program_tables import read_table
 from moldau.console.site import ConsoleOptions
 from moldau.serialization.masks import rules as masking
+from moldau.serialization.masks.origin_logins import OriginLogin
+from moldau.serialization.masks.resolver import MaskResolver
 from moldau.serialization.masks.rules import HIDDEN, MaskingRules
 from moldau.streams import App, Context, TestDriver, count, max, session
 from moldau.streams.runtime.queries.interactive_queries import http_routes, stream_metrics
@@ -64,7 +67,8 @@ def read() -> Iterator[Read]:
         options = ConsoleOptions(programs=[PartAddress("", url)], masking=rules or MaskingRules())
         login = SimpleNamespace(connection=SimpleNamespace(settings={}))
         context: Any = SimpleNamespace(query=query, options=options, login=login, registry="")
-        context.mask_of = context.options.masking.of
+        context.masks = MaskResolver(options.masking, OriginLogin(Connection("", {})))
+        context.masks.is_view = lambda _topic: False
         shown = read_table(context, url, report, next(table for table in report.tables if table.name == name))
         assert not shown.notice
         return [{column.name: cell.text for column, cell in zip(shown.columns, row, strict=True)} for row in shown.rows]

@@ -52,12 +52,13 @@ def test_a_rule_for_a_views_own_topic_hides_the_key_column(monkeypatch):
     monkeypatch.setattr(program_tables, "newest_headers", lambda *_: [])
     context = MagicMock(registry="")
     mask = TopicMask(value=[FieldMask(fields=(("contact",),))])
-    context.options.masking.of.return_value, context.mask_of.return_value = mask, mask.for_view()
+    context.masks.own_mask.return_value, context.masks.is_view.return_value = mask, True
     app = App("shop")
     app.sql(f"{TABLES} CREATE MATERIALIZED VIEW v AS SELECT email contact, count(*) a FROM t GROUP BY email, n")
     (table,) = (table for table in described(app.plan()).tables if table.name == "v")
     row = {"_key": '["secret",1]', "contact": "secret", "a": 1}
-    assert masked_row(row, table, [program_tables._topic_mask(context, "v")]) == dict.fromkeys(row, "•••") | {"a": 1}
+    own_mask = program_tables._TableMasks(context)._topic_mask("v", is_input=False)
+    assert masked_row(row, table, [own_mask]) == dict.fromkeys(row, "•••") | {"a": 1}
 
 
 @dataclass

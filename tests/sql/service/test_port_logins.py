@@ -176,11 +176,11 @@ def test_ten_simultaneous_queries_get_their_own_results(query):
 def test_a_deleted_user_fails_the_next_check(site):
     site.add_user("red/gone")
     login = QueryLogin(site.connection("red/gone"), "red/gone")
-    assert login.checked(False, lambda: 0).tenant == "red"
+    assert login.checked(lambda: 0).tenant == "red"
     users.delete_user(site.root, "red/gone", [SHA256])
     wait_until(lambda: "red/gone" not in [user.name for user in users.users(site.root)], "the user is deleted")
     with pytest.raises((LoginFailed, KafkaError)):
-        login.checked(False, lambda: RECHECK_S)
+        login.checked(lambda: RECHECK_S)
 
 
 def test_the_servers_own_certificate_is_no_login_for_clients(monkeypatch):

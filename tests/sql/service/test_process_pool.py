@@ -42,7 +42,6 @@ def running(pool, user, check=give_up, password="secret"):
         timeout_s=1,
         registry="",
         tenant=user.rpartition("/")[0],
-        tenants=None,
         access=Access({}, []),
     )
     with pool.take(login, check) as process:

@@ -7,6 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from moldau.serialization.masks.resolver import ServerMasks
 from moldau.serialization.masks.rules import MaskingRules
 from moldau.sql import QueryCancelled, QueryError
 from moldau.sql.service import process, queries
@@ -35,10 +36,8 @@ while True:
     send(b"", {Kind.DONE})
 """
 PID = "send(b'%d' % os.getpid())"
-BOUND = ProcessLogin(
-    user="ann", bootstrap="", settings={}, timeout_s=1, registry="", tenant="", tenants=None, access=Access({}, [])
-)
-LOGIN = Mock(latest=BOUND, checked=lambda **_: BOUND)
+BOUND = ProcessLogin(user="ann", bootstrap="", settings={}, timeout_s=1, registry="", tenant="", access=Access({}, []))
+LOGIN = Mock(latest=BOUND, checked=lambda: BOUND)
 
 
 @pytest.fixture(autouse=True)
@@ -48,7 +47,7 @@ def small_child(monkeypatch):
 
 
 def service_with(**limits):
-    return closing(queries.QueryService("", SqlLimits(queries_max=1, **limits), MaskingRules()))
+    return closing(queries.QueryService("", SqlLimits(queries_max=1, **limits), ServerMasks(MaskingRules())))
 
 
 @pytest.mark.parametrize(

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from moldau.core.base.errors import ConfigError
+from moldau.serialization.masks.resolver import ServerMasks
 from moldau.serialization.masks.rules import MaskingRules
 from moldau.sql.service import sandbox
 from moldau.sql.service.limits import SqlLimits
@@ -77,7 +78,7 @@ def test_a_thread_of_a_confined_process_has_only_the_granted_access(tmp_path: Pa
 def test_a_missing_sandbox_is_logged_or_rejected(monkeypatch: pytest.MonkeyPatch, caplog) -> None:
     monkeypatch.setattr(sandbox, "landlock_version", lambda: 0)
     for mode in ("auto", "off"):
-        QueryService("", SqlLimits(sandbox=mode), MaskingRules()).close()
+        QueryService("", SqlLimits(sandbox=mode), ServerMasks(MaskingRules())).close()
     assert caplog.text.count("no sandbox") == 1
     with pytest.raises(ConfigError, match="--sql-sandbox"):
-        QueryService("", SqlLimits(sandbox="required"), MaskingRules())
+        QueryService("", SqlLimits(sandbox="required"), ServerMasks(MaskingRules()))

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 from unittest.mock import patch
 
+from moldau.client.config import Connection
 from moldau.console.sql.query_child import ConsoleHandler
 from moldau.sql.service.child import open_database
 from moldau.sql.service.logins import QueryLogin
@@ -18,8 +19,9 @@ def run_query(web: Web, text: str) -> dict[str, Any]:
     """Return the result or failure as the browser gets it."""
 
     def run(login: QueryLogin, job: object, *_: object) -> bytes:
-        options = web.site.options
-        handler = ConsoleHandler(partial(open_database, login.checked(True), options.sql, options.masking), "")
+        checked = login.checked()
+        masks = web.site.masks.resolver(Connection(checked.bootstrap, checked.settings), checked.registry)
+        handler = ConsoleHandler(partial(open_database, checked, web.site.options.sql, masks.mask), "")
         with handler.database:
             return b"".join(handler.run(pickle.loads(pickle.dumps(job))))
 

@@ -48,7 +48,7 @@ def _display(context: PageContext, topic: TopicDescription) -> EventDisplay:
 
     Raise PageError if the topic's keys are masked, because looking up streams would reveal which names exist.
     """
-    mask = context.options.masking.of(topic.name)
+    mask = context.mask_of(topic.name)
     if mask.key:
         raise PageError(f"The keys of {topic.name} are masked, so its streams are hidden. Use its Messages tab.", 403)
     return EventDisplay(topic.name, mask)

@@ -96,7 +96,7 @@ def show_parked(context: PageContext) -> Response:
     """Show the parked events of one subscription."""
     topic, _ = event_topic(context)
     name = context.query.get("subscription", "")
-    mask = context.options.masking.of(topic.name)
+    mask = context.mask_of(topic.name)
     display = EventDisplay(topic.name, mask)
     rows = [
         {

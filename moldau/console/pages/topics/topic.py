@@ -59,7 +59,7 @@ def topic_page(context: PageContext, template: str, tab: str, *, topic: TopicDes
         hidden |= {"streams", "subscriptions"}
     if has_events or topic.internal:
         hidden.add("logs")
-    if context.options.masking.of(topic.name).key:
+    if has_events and context.mask_of(topic.name).key:
         hidden.add("streams")
     tabs = [
         (key, title, _tab_url(context, topic.name, path))

@@ -1,0 +1,151 @@
+"""Computes the masks that topics inherit from the topics that they are derived from. It does no I/O.
+
+A part of a record is hidden if any part from which it is computed is hidden, even in part. Masks only grow during the
+computation, so it also ends for topics that are derived from themselves or from each other.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+
+from moldau.client.origins.store import COPYING_HEADERS
+from moldau.core.protocol.derivations import ALL_HEADERS, HEADER, HEADERS, KEY, NESTED, OTHER_FIELDS, VALUE, Derivation
+from moldau.serialization.masks.rules import ANY_HEADER, FieldMask, FieldPath, TopicMask
+
+RELEASED_KEY = "_key"  # in a rule's `release`, this name stands for the record key
+# Kafka Connect and Debezium wrap rows in these fields. A masking rule may start with one of them, although a program
+# sees only the unwrapped fields.
+_ENVELOPES = ("payload", "before", "after")
+
+
+@dataclass(slots=True)
+class _GrowingMask:
+    """A topic's mask while it is computed. The dicts are ordered sets."""
+
+    released: frozenset[str]
+    key: dict[FieldMask, None] = field(default_factory=dict)
+    value: dict[FieldMask, None] = field(default_factory=dict)
+    headers: dict[str, str] = field(default_factory=dict)
+    key_fields: dict[FieldMask, None] = field(default_factory=dict)
+
+    @property
+    def size(self) -> int:
+        return len(self.key) + len(self.value) + len(self.headers) + len(self.key_fields)
+
+    def frozen(self) -> TopicMask:
+        return TopicMask(list(self.key), list(self.value), dict(self.headers), list(self.key_fields))
+
+    def inherit(self, part: str, source: TopicMask, source_part: str) -> None:
+        """Add what `part` inherits from a part of a topic with the mask `source`."""
+        if part == OTHER_FIELDS:
+            self.value |= dict.fromkeys(filter(None, map(self._without_released, source.value)))
+        elif part == HEADERS:
+            self.headers = {**dict(source.headers), **self.headers}
+        elif (text := next(_replacements(source, source_part), None)) is not None:
+            self._hide(part, text)
+        if part == source_part == KEY and RELEASED_KEY not in self.released:
+            self.key_fields |= dict.fromkeys(source.key_fields)
+
+    def _hide(self, part: str, text: str) -> None:
+        if part == KEY:
+            if RELEASED_KEY not in self.released:
+                self.key[FieldMask(whole=True, text=text)] = None
+        elif part == VALUE:
+            self.value[FieldMask(whole=True, text=text, shown=self.released)] = None
+        elif part.startswith(HEADER):
+            self.headers.setdefault(ANY_HEADER if part == ALL_HEADERS else part.removeprefix(HEADER).lower(), text)
+        elif part not in self.released:
+            self.value[FieldMask(fields=((part,),), text=text)] = None
+
+    def _without_released(self, rule: FieldMask) -> FieldMask:
+        """Return a source's rule as it applies to a copy, whose rows may have lost their envelopes."""
+        if rule.whole:
+            return replace(rule, shown=rule.shown | self.released)
+        paths = {shorter for path in rule.fields for shorter in _unwrapped(path)}
+        return replace(rule, fields=tuple(sorted(path for path in paths if path[0] not in self.released)))
+
+
+def inherited_masks(
+    derivations: Collection[Derivation],
+    topics: Iterable[str],
+    own_mask: Callable[[str], TopicMask],
+    released: Callable[[str], frozenset[str]],
+) -> dict[str, TopicMask]:
+    """Return the complete masks of `topics`, and of all topics in the derivations.
+
+    `own_mask` returns the rules that name a topic. `released` returns the fields of a topic that inherit nothing.
+    """
+    links: dict[str, dict[str, list[Derivation]]] = defaultdict(lambda: defaultdict(list))  # by source, then by topic
+    for row in derivations:
+        links[row.source][row.topic].append(row)
+    masks = {}
+    for topic in sorted({*topics, *links, *(derived for rows in links.values() for derived in rows)}):
+        own = own_mask(topic)
+        masks[topic] = _GrowingMask(
+            released(topic),
+            dict.fromkeys(own.key),
+            dict.fromkeys(own.value),
+            dict(own.headers),
+            dict.fromkeys(rule for rule in own.value if rule.fields),  # a key often repeats fields of the value
+        )
+    changed = [topic for topic, mask in masks.items() if mask.size]
+    while changed:
+        source_mask = masks[source := changed.pop()].frozen()
+        for topic, rows in sorted(links[source].items()):
+            size = masks[topic].size
+            for row in sorted(rows):
+                masks[topic].inherit(row.part, source_mask, row.source_part)
+            if masks[topic].size > size:
+                changed.append(topic)
+    return {topic: _merged(mask.frozen()) for topic, mask in masks.items()}
+
+
+def _merged(mask: TopicMask) -> TopicMask:
+    """Return a mask with one rule for all fields that have the same replacement, because each rule copies a record."""
+    paths: dict[str, dict[FieldPath, None]] = defaultdict(dict)
+    for rule in mask.value:
+        paths[rule.text] |= dict.fromkeys(rule.fields)
+    merged = [FieldMask(fields=tuple(fields), text=text) for text, fields in paths.items() if fields]
+    return replace(mask, value=[*(rule for rule in mask.value if rule.whole), *merged])
+
+
+def _replacements(mask: TopicMask, part: str) -> Iterator[str]:
+    """Yield the replacement texts of the rules that hide any of a part."""
+    if part == KEY:
+        yield from (rule.text for rule in mask.key)
+    elif part in (VALUE, OTHER_FIELDS):
+        yield from (rule.text for rule in mask.value)
+    elif part == HEADERS:
+        yield from (text for name, text in dict(mask.headers).items() if name not in COPYING_HEADERS)
+    elif part.startswith(HEADER):
+        if (text := mask.header_text(part.removeprefix(HEADER))) is not None:
+            yield text
+    else:
+        name = part.removesuffix(NESTED)
+        for rule in mask.value:
+            is_reached = any(reaches(path, [name], is_nested=name != part) for path in rule.fields)
+            if is_reached or (rule.whole and name not in rule.shown):
+                yield rule.text
+
+
+def reaches(path: Sequence[str], fields: Collection[str], *, is_nested: bool) -> bool:
+    """Return whether a masked path may cover one of the `fields`, or a part of one. Case is ignored.
+
+    `is_nested` says whether the fields may contain other fields.
+    """
+    if not path:
+        return bool(fields)
+    name = path[0].lower()
+    is_wildcard = path[0] in ("*", "**")
+    if (is_wildcard and is_nested) or any(name in (field.lower(), *field.lower().split(".")) for field in fields):
+        return True
+    return (is_wildcard or name in _ENVELOPES) and reaches(path[1:], fields, is_nested=is_nested)
+
+
+def _unwrapped(path: FieldPath) -> Iterator[FieldPath]:
+    """Yield a path, and what is left of it inside each envelope with which it starts."""
+    yield path
+    if path[0] in _ENVELOPES:
+        yield from _unwrapped(path[1:]) if path[1:] else [("*",)]

@@ -1,0 +1,180 @@
+"""Finds what to hide in a topic's records. The console and the SQL port both get their masks from this module.
+
+Following a mask needs the declarations of a topic's sources, which the user may be unable to describe. A server
+therefore reads those with its own login, if it has one. Otherwise it relies on the copies in the topic's declaration.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from dataclasses import replace
+from functools import cached_property, partial
+
+from moldau.client.admin.tenancy import other_name
+from moldau.client.config import Connection
+from moldau.client.net.idle_links import IdleLinks
+from moldau.client.net.user_logins import LoginTarget
+from moldau.client.views.declaration import decode_declaration
+from moldau.client.views.store import read_declarations
+from moldau.core.base.errors import MoldauError
+from moldau.core.protocol.derivations import BY_ID, OUTSIDE, UNKNOWN_SOURCE, Derivation
+from moldau.serialization.masks.inheritance import inherited_masks
+from moldau.serialization.masks.origin_logins import OriginLogin, OriginSnapshot
+from moldau.serialization.masks.rules import ANY_HEADER, FieldMask, MaskingRules, TopicMask
+
+DAMAGED = "Hidden: the config moldau.origins of this topic or of a source is damaged."
+SHARED = "Hidden: the masks of another tenant's topic are unknown, because the server has no operator's login."
+_MISSING = "Hidden: the broker does not know this topic yet."
+_NO_REGISTRY = "Hidden: the schema registry cannot be read."
+_LOGINS_MAX = 1000
+
+
+class ServerMasks:
+    """A server's masking rules, and the broker connections with which it applies them. It is thread-safe."""
+
+    def __init__(self, rules: MaskingRules, targets: Iterable[LoginTarget] = ()) -> None:
+        self.rules = rules
+        self._targets = {target.connection.bootstrap: target for target in targets}
+        self._links = IdleLinks()
+        self._logins: dict[tuple[object, ...], OriginLogin] = {}
+        self._lock = threading.Lock()
+
+    def resolver(self, user: Connection, registry: str = "") -> MaskResolver:
+        """Return the resolver for one page or query of a user. Raise Unreachable if no broker responds."""
+        target = self._targets.get(user.bootstrap) if self.rules and self.rules.follows_origins else None
+        own = target and target.own_connection()
+        return MaskResolver(self.rules, self._login(user, registry), self._login(own, registry) if own else None)
+
+    def close(self) -> None:
+        self._links.close()
+
+    def _login(self, connection: Connection, registry: str) -> OriginLogin:
+        settings = dict(connection.settings)  # the console replaces an access token in place
+        key = (connection.bootstrap, registry, *settings.items())
+        with self._lock:
+            if key not in self._logins:
+                if len(self._logins) >= _LOGINS_MAX:
+                    self._logins.clear()
+                pooled = replace(connection, settings=settings, idle_links=self._links)
+                self._logins[key] = OriginLogin(pooled, registry)
+            return self._logins[key]
+
+
+class MaskResolver:
+    """Returns the masks that apply to one user. It keeps what it has read, so use it for one page or query only.
+
+    The methods take the user's names for topics. Derivations have full names, which include the tenant's prefix.
+    `server` is the server's own login. The methods raise MoldauError if the cluster cannot be asked.
+    """
+
+    def __init__(self, rules: MaskingRules, user: OriginLogin, server: OriginLogin | None = None) -> None:
+        self._user = OriginSnapshot(user)
+        self._server = server
+        self._rules = rules.also_by(self._name_in_tenant)
+        self._follows = bool(rules) and rules.follows_origins
+
+    def full_name(self, topic: str) -> str:
+        """Return a topic's name with the prefix of the user's tenant."""
+        return self._user.login.prefix + topic
+
+    def own_mask(self, topic: str) -> TopicMask:
+        """Return the rules that name a topic, without what the topic inherits."""
+        return self._rules.of(self.full_name(topic)) if self._rules else TopicMask()
+
+    def mask(self, topic: str) -> TopicMask:
+        """Return what to hide in a topic's records."""
+        mask = self.masks([topic])[topic]
+        if topic in self._user.stored.missing:  # the partition's leader may already have a topic that this broker lacks
+            return _hidden(_MISSING)
+        return mask.for_view() if self.own_mask(topic).value and self.is_view(topic) else mask
+
+    def masks(self, topics: Collection[str]) -> dict[str, TopicMask]:
+        """Return the own and inherited masks of several topics. To show records, use `mask` instead."""
+        if not self._follows:
+            return {topic: self.own_mask(topic) for topic in topics}
+        self.load(topics)
+        masks = {}
+        for topic in topics:
+            name = self.full_name(topic)
+            own_mask = partial(self._source_mask, name)
+            masks[topic] = inherited_masks(self.derivations(topic), [name], own_mask, self._rules.released)[name]
+        return masks
+
+    def touches(self, topics: Collection[str]) -> bool:
+        """Return whether anything is masked in any of the topics.
+
+        No topics mean that the topics are unknown. The result is then whether any rule exists.
+        """
+        if not topics:
+            return bool(self._rules)
+        return any(map(self.own_mask, topics)) or any(self.masks(topics).values())
+
+    def is_view(self, topic: str) -> bool:
+        """Return whether a materialized view writes a topic."""
+        stored = self._user.stored
+        if stored.is_in_configs and topic in stored.views:
+            return decode_declaration(topic, stored.views[topic]) is not None
+        return bool(read_declarations(self._user.login.connection, [topic]))
+
+    def load(self, topics: Iterable[str]) -> None:
+        """Read the declarations of many topics at once, so that later calls need fewer requests."""
+        self._user.load(map(self.full_name, topics))
+
+    def derivations(self, topic: str) -> set[Derivation]:
+        """Return the derivations of a topic and of all its sources, whether or not the masks follow them."""
+        name = self.full_name(topic)
+        self._user.load([name])
+        found = set(map(self._named, self._user.derivations(name)))
+        # On Apache Kafka, the server's login may find declarations of this topic that the user cannot read.
+        asked = {name} if self._user.stored.is_in_configs else set()
+        while pending := {name, *(row.source for row in found)} - asked:
+            asked |= pending
+            names = {source for source in pending if not source.startswith((BY_ID, UNKNOWN_SOURCE))}
+            if self._sources is self._user and self._user.stored.is_in_configs:
+                names.intersection_update(self._user.names_by_id.values())  # the audit log would show denied requests
+            self._sources.load(names)
+            found.update(self._named(row) for source in names for row in self._sources.derivations(source))
+        return found
+
+    @cached_property
+    def _sources(self) -> OriginSnapshot:
+        """The snapshot from which the declarations of sources are taken."""
+        server = self._server
+        return OriginSnapshot(server) if server is not None and server.is_accepted() else self._user
+
+    def _named(self, row: Derivation) -> Derivation:
+        """Return a derivation with full names. Only an operator's login can name another tenant's topic."""
+        source = row.source
+        if source.startswith(BY_ID) and not self._sources.login.prefix:
+            source = self._sources.names_by_id.get(source.removeprefix(BY_ID), source)
+        return Derivation(row.topic.removeprefix(OUTSIDE), row.part, source.removeprefix(OUTSIDE), row.source_part)
+
+    def _name_in_tenant(self, full_name: str) -> str:
+        """Return a topic's name without its tenant's prefix. Every topic that a tenant can read has such a prefix."""
+        login = self._user.login
+        return other_name(full_name, "", lambda: None if login.prefix else login.tenants())
+
+    def _source_mask(self, root: str, name: str) -> TopicMask:
+        """Return the rules that name `root` or one of its sources.
+
+        The rules of a source are extended to the other names that its schemas have given to a field. That is not
+        needed for `root`, whose records are masked with their own schemas.
+        """
+        if name.startswith((BY_ID, UNKNOWN_SOURCE)):
+            return _hidden(SHARED if name.startswith(BY_ID) else DAMAGED)
+        mask = self._rules.of(name)
+        if name == root or not any(rule.fields for rule in mask.value):
+            return mask
+        logins = [login for login in (self._sources.login, self._user.login) if login.has_schemas_of(name)]
+        for login in logins:
+            with suppress(MoldauError, ValueError):
+                synonyms = login.synonyms(name)
+                return replace(mask, value=[replace(rule, fields=rule.paths(synonyms)) for rule in mask.value])
+        return _hidden(_NO_REGISTRY) if logins else mask
+
+
+def _hidden(text: str) -> TopicMask:
+    whole = [FieldMask(whole=True, text=text)]
+    return TopicMask(whole, whole, {ANY_HEADER: text})
