@@ -26,6 +26,7 @@ from moldau.connect.runtime.plugins import find
 from moldau.connect.runtime.source import topic_creation
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.settings import BadSettings, Setting, checking, collecting, declared, parse_settings, under
+from moldau.connect.strict_masks import STRICT_MASKS
 from moldau.connect.transforms import registry
 from moldau.connect.transforms.chain import Chain
 from moldau.connect.transforms.java.regex import compile_pattern
@@ -83,6 +84,7 @@ class _CommonSettings:
     )
     transforms = Setting("transforms", list[str], [], doc="The names of the transforms, in the order that they apply.")
     predicates = Setting("predicates", list[str], [], doc="The names of the predicates that transforms use.")
+    has_strict_masks = STRICT_MASKS
     header_converter = Setting(
         "header.converter",
         str,
@@ -256,7 +258,8 @@ class ConnectorConfig:
         is_log_source = self.is_source and hasattr(self.kind, "value_parser")
         # Listeners parse JSON events even if no parser is set.
         parser = self.own.get("parser", "json").strip().lower() if is_log_source else None
-        return Chain(registry.build_steps(self.transform_settings), counts, parser)
+        steps = registry.build_steps(self.transform_settings, strict_masks=self.common.has_strict_masks)
+        return Chain(steps, counts, parser)
 
 
 def validate_config(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorConfig:
@@ -300,6 +303,7 @@ def _validated(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorCon
     # A user's connector may declare these names itself, because earlier releases had no such settings.
     taken = known.keys() - ({"node", defaults.SETTING} & declared(kind).keys())
     common = {name: value for name, value in resolved.items() if name in taken}
+    taken -= {STRICT_MASKS.name} & declared(kind).keys()  # a capture and its transforms both get this setting
     own = {name: value for name, value in resolved.items() if name not in taken and not name.startswith(prefixes)}
     ignored = misplaced_settings(kind, own)
     own = {name: value for name, value in own.items() if name not in ignored}

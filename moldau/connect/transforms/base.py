@@ -142,6 +142,7 @@ class Transform(_Configured, ABC):
     # `gets_log_records`.
     masks_copies = False
     removed_by_name: Collection[str] = ()  # the fields that it drops or masks
+    hidden_fields: Sequence[NamedField] = ()  # the fields that it drops, masks or redacts in its key or value
     old_and_new_names: Sequence[tuple[str, str]] = ()  # a pair for each field that it renames
     added_fields: Collection[str] = ()  # the fields that it sets by name
     constant_fields: Collection[str] = ()  # the fields that it sets independently of the record's value
@@ -214,6 +215,13 @@ class Transform(_Configured, ABC):
         """
         del name
         return False
+
+    def hide_nested_fields(self) -> None:
+        """Let the dotted names of the fields to hide also find nested fields, if they do not yet.
+
+        For internal use.
+        """
+        return
 
     def keeps_field(self, record: Record, name: str) -> bool:
         """Return whether a column of a captured row is sure to keep its name and its value.

@@ -25,6 +25,7 @@ from moldau.connect.transforms.captured_records import MarkedStep, has_marks
 from moldau.connect.transforms.data import parsed
 from moldau.connect.transforms.json_columns import Column, reshaped
 from moldau.connect.transforms.line_decisions import Apply, LineDecisions
+from moldau.connect.transforms.missed_masks import MissedMasks
 from moldau.connect.transforms.removal.earlier_values import EarlierValues, values_at_risk
 from moldau.connect.transforms.removal.excerpts import ExcerptRemoval
 from moldau.connect.transforms.step import Step
@@ -86,6 +87,7 @@ class Chain:
         self._excerpts = ExcerptRemoval(steps, parser)
         self._line_decisions = LineDecisions()
         self._marked = {step.name: MarkedStep(step) for step in steps}
+        self._missed = {step.name: MissedMasks(step, steps[index + 1 :]) for index, step in enumerate(steps)}
         # Whether every step can work directly on encoded JSON values.
         self.takes_json = all(
             (step.transform.takes_json or step.transform.reshape) and not step.predicate for step in steps
@@ -232,7 +234,7 @@ class Chain:
         for step in steps:
             earlier.before_step(step.transform, result.records, result.origins)
             self._excerpts.before_step(step, result.records, [0] * given if is_preview else result.origins)
-            apply: Apply = step.transform.apply
+            apply = self._missed[step.name].checked(step.transform.apply)
             if self.call_user_code is not None and step.is_user_code:
                 apply = partial(self.call_user_code, apply)
             if step.is_user_code:

@@ -120,13 +120,13 @@ STEP_SETTINGS: dict[str, Setting[Any]] = {
 }
 
 
-def build_steps(settings: Mapping[str, str]) -> list[Step]:
+def build_steps(settings: Mapping[str, str], *, strict_masks: bool = False) -> list[Step]:
     """Create a connector's transforms from its settings. Raise BadSettings with all problems."""
     problems: dict[str, str] = {}
     of_predicates = _by_alias("predicates", settings, problems)
     predicates = {name: _built(f"predicates.{name}.", problems, _predicate, own) for name, own in of_predicates.items()}
     steps = [
-        _built(f"transforms.{name}.", problems, _step, name, own, predicates)
+        _built(f"transforms.{name}.", problems, _step, name, own, predicates, strict_masks)
         for name, own in _by_alias("transforms", settings, problems).items()
     ]
     if problems:
@@ -212,7 +212,7 @@ def _built(prefix: str, problems: dict[str, str], build: Callable[..., T], *argu
     return None
 
 
-def _step(name: str, own: Mapping[str, str], predicates: Mapping[str, Predicate | None]) -> Step:
+def _step(name: str, own: Mapping[str, str], predicates: Mapping[str, Predicate | None], strict_masks: bool) -> Step:
     """Create one step of a chain, with its transform and predicate, from the step's own settings."""
     predicate = own.get("predicate", "").strip()
     if predicate and predicate not in predicates:
@@ -229,6 +229,8 @@ def _step(name: str, own: Mapping[str, str], predicates: Mapping[str, Predicate 
         transform = kind(rest, on_key=type_name.endswith("$Key"))
     else:
         transform = FunctionTransform(kind, rest)
+    if strict_masks:
+        transform.hide_nested_fields()
     selector = predicates.get(predicate)
     fields = [*transform.named_fields, *(selector.named_fields if selector and not transform.on_key else ())]
     missing = MissingFields(name, fields, most_records)
@@ -241,6 +243,7 @@ def _step(name: str, own: Mapping[str, str], predicates: Mapping[str, Predicate 
         missing_fields=missing,
         passes_deletes=_parsed(_PASSES_DELETES, own),
         keeps_excerpts=_parsed(_KEEPS_EXCERPTS, own),
+        has_strict_masks=strict_masks,
     )
 
 

@@ -9,6 +9,8 @@ from functools import lru_cache
 import msgspec
 
 from moldau.connect.transforms.base import Record, TransformFailed
+from moldau.connect.transforms.debezium.envelope import envelope_of
+from moldau.connect.transforms.missed_masks import column_of
 from moldau.connect.transforms.step import Step
 from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.changes.snapshot_marks import RENAMES_HEADER
@@ -28,6 +30,10 @@ class RenamedFields:
     def __init__(self, step: Step) -> None:
         self._step = step
         self._names = frozenset(step.transform.named_columns or (field.name for field in step.transform.named_fields))
+        # Strict masks also follow the column in a name such as `after.email` or `address.street`.
+        self._follows_rows = step.has_strict_masks and bool(step.transform.hidden_fields)
+        if self._follows_rows:
+            self._names |= {column_of(field.name).partition(".")[0] for field in step.transform.hidden_fields}
         self._warnings = LogLimiter(logger)
 
     def check(self, record: Record) -> None:
@@ -41,6 +47,8 @@ class RenamedFields:
         fields = record.key if step.transform.on_key else record.value
         if step.transform.named_columns and isinstance(fields, dict):
             fields = fields.get("after")
+        elif self._follows_rows and not step.transform.on_key and (event := envelope_of(record)):
+            fields = event.get("after") or event.get("before")
         for old, new in _escaped(header, self._names):
             if not (isinstance(fields, dict) and new in fields and old not in fields and step.applies_to(record)):
                 continue

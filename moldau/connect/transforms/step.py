@@ -21,6 +21,7 @@ class Step(NamedTuple):
     missing_fields: MissingFields | None = None
     passes_deletes: bool = False  # set by `passes.deletes`
     keeps_excerpts: bool = False  # set by `keeps.excerpts`
+    has_strict_masks: bool = False  # set by the connector's `moldau.masks.strict`
 
     @property
     def is_user_code(self) -> bool:

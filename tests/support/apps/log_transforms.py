@@ -37,8 +37,8 @@ def settings_of_steps(*steps: tuple[str, dict[str, str]]) -> dict[str, str]:
     return settings
 
 
-def chain_of_steps(*steps: tuple[str, dict[str, str]]) -> Chain:
-    return Chain(build_steps(settings_of_steps(*steps)))
+def chain_of_steps(*steps: tuple[str, dict[str, str]], strict_masks: bool = False) -> Chain:
+    return Chain(build_steps(settings_of_steps(*steps), strict_masks=strict_masks))
 
 
 def batches_of(source: SourceConnector) -> list[Sequence[SourceRecord]]:

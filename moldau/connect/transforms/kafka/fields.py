@@ -24,7 +24,9 @@ from moldau.connect.transforms.data import DataTransform, ReadsStructs, fields_o
 from moldau.connect.transforms.java.values import DECIMAL, EPOCH, datetime_of, float32, wrapped
 from moldau.connect.transforms.json_columns import Column
 from moldau.connect.transforms.kafka.log_objects import fields_named
+from moldau.connect.transforms.kafka.nested_fields import REMOVE, NestedFields
 from moldau.connect.transforms.logs.paths import moves_object, part_names
+from moldau.connect.transforms.missed_masks import column_of
 from moldau.connect.transforms.removal.copies import MASK
 from moldau.connect.transforms.removal.fields import FieldRemoval, MasksCopies
 from moldau.connect.transforms.removal.names import NamedValues, owners
@@ -39,6 +41,10 @@ _INSERTED: dict[str, SchemaType] = {
     "timestamp": "timestamp",
     "static": "string",
 }
+_IN_KEY = (
+    "MaskField$Value masks %s, but the record's key has that field in clear. Choose another key, or hash the column "
+    "in the capture connector"
+)
 _PLAIN_TEXT = re.compile(r"[\w .,/\[\]*#@-]*")  # text without key-value pairs or escapes
 _EMPTY: dict[type, Any] = {
     bool: False,
@@ -148,6 +154,8 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
     For a record that was parsed from a log line, these transforms do two things that Kafka's do not. First, removing
     `user` also removes flattened subfields such as `user.id`. Second, the removed value is masked wherever else it
     occurs, for example in the message. Such an occurrence is called a *copy*.
+
+    With strict masks, `user.id` also finds the field `id` inside the object `user`, in any record.
     """
 
     def _prepare_removal(self, names: Collection[str], mask: str | None = None) -> None:
@@ -157,13 +165,24 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
         copies = self.copies if self.removes_data and not self.on_key else "keep"
         self._removal = FieldRemoval(self, copies, NamedValues(map(glob.escape, names)), mask)
         self._fitter = SchemaFitter()
+        self.hidden_fields = [NamedField(name, has_parts=True) for name in names]
+        self._nested = NestedFields((), self._hidden)
+
+    def hide_nested_fields(self) -> None:
+        self._nested = NestedFields(self._named, self._hidden)
+        self.hidden_fields = [field._replace(is_nested=True) for field in self.hidden_fields]
+        self.named_fields = [field._replace(is_nested=field.name in self._named) for field in self.named_fields]
 
     def keeps_field(self, record: Record, name: str) -> bool:
         is_flat = isinstance(record.value, dict) and name in record.value and "after" not in record.value
-        return is_flat and name not in self._named
+        return is_flat and name not in self._named and name not in self._nested.parents
 
     def removes(self, name: str) -> bool:
         return self._removal.is_on and self._removal.named.selects(name)
+
+    @abstractmethod
+    def _hidden(self, name: str, value: Any, schema_type: str) -> Any:
+        """Return the mask for the value of a nested field, or REMOVE."""
 
     @abstractmethod
     def _without_log_fields(self, record: Record, fields: dict[str, Any]) -> dict[str, Any]:
@@ -194,7 +213,7 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
         A parsed log line is transformed on its own if a removed value may also occur in another of its fields.
         """
         values = records.values
-        if self.on_key or not _are_dicts(values):
+        if self.on_key or not _are_dicts(values) or self._nested.may_be_in_any(values):
             return self._removal.apply_to_each(records) if self._removal.is_on else super().apply_same_key(records)
         names = set().union(*values) if self._removal.is_on else set()
         if not self._removal.applies_to(names):
@@ -232,7 +251,7 @@ class MaskField(_RemovesFields):
     """Replaces fields by the empty value of their type, or by a fixed replacement.
 
     It fails on a tombstone. In a log record, it also masks the field's subfields, and masks its value in other fields.
-    `copies=keep` gives Java's result.
+    `copies=keep` gives Java's result. With `moldau.masks.strict`, a dotted name also finds a nested field.
     """
 
     fields = Setting("fields", list[str], doc="The fields to mask.")
@@ -246,12 +265,30 @@ class MaskField(_RemovesFields):
         self._number = Decimal(self._text) if self._text and DECIMAL.fullmatch(self._text) else None
         self.named_fields = [NamedField(name, has_parts=True) for name in self._names]
         self._prepare_removal(self._names, self._text or MASK)
+        self._columns = () if self.on_key else [column_of(name) for name in self._names]
+
+    def apply(self, record: Record) -> Record:
+        """Mask the fields. Warn once if the key has one of them too, and no other step names it."""
+        if type(key := record.key) is dict:
+            for name in self._columns:
+                if key.get(name) and key[name] != self._text and name not in self.later_fields:
+                    self._log_limiter.warn(_IN_KEY, name, key=("key", name))
+        return super().apply(record)
 
     def without_schema(self, data: Any) -> Any:
-        fields = fields_of(data).copy()
-        for name in self._names:
+        fields = self._nested.hidden_in(fields_of(data)).copy()
+        for name in self._top_level(fields):
             fields[name] = self._masked(name, fields.get(name), "")
         return fields
+
+    def _top_level(self, fields: Collection[str]) -> Sequence[str]:
+        """Return the names to set in a schemaless record. As in Java, a missing field is added, unless it is nested."""
+        if not self._nested.names:
+            return self._names
+        return [name for name in self._names if name in fields or name not in self._nested.names]
+
+    def _hidden(self, name: str, value: Any, schema_type: str) -> Any:
+        return self._masked(name, value, schema_type)
 
     def _of_dicts(self, values: Sequence[dict[str, Any]]) -> list[Any]:
         """Mask the named fields in a batch of dicts, with a fast path if all their values are strings."""
@@ -265,7 +302,7 @@ class MaskField(_RemovesFields):
         return None if self._parts(names) or not self._named.isdisjoint(ORIGIN_FIELDS) else self._named
 
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
-        fields = self.read_struct(data, schema)
+        fields = self._nested.hidden_in(self.read_struct(data, schema), schema)
         for name in self._names:
             if name in schema.fields:
                 fields[name] = self._masked(name, fields.get(name), schema.fields[name].type)
@@ -275,7 +312,9 @@ class MaskField(_RemovesFields):
         """Mask the configured fields of a log record, their subfields, and their values in any other field."""
         names = [*(name for name in self._names if name in fields), *self._parts(fields)]
         masked = fields | {name: self._masked_part(name, fields[name]) for name in names}
-        return self._removal.without_copies(record, fields, masked, [(name, fields[name]) for name in names])
+        removed = [(name, fields[name]) for name in names]
+        masked = self._nested.hidden_in(masked, record.value_schema, removed)
+        return self._removal.without_copies(record, fields, masked, removed)
 
     def _masked_part(self, name: str, value: Any) -> Any:
         """Mask a field or subfield, using the empty value of its type if the replacement does not fit that type."""
@@ -289,11 +328,12 @@ class MaskField(_RemovesFields):
         `fields` maps each field name to a column of the batch or to a constant, not to one record's value.
         """
         del topic
+        self._nested.require_none_in(fields)
         if self._removal.applies_to(fields):
             if self._simply_removed(fields) is None:
                 raise ValueError("subfields and record keys must be masked record by record")
             self._note_columns(fields, self._names)
-        for name in self._names:
+        for name in self._top_level(fields):
             if isinstance(value := fields.get(name), Column):
                 value.must_be_text = True
                 value = ""
@@ -325,7 +365,7 @@ class ReplaceField(_RemovesFields):
 
     Without a schema, if two fields get the same name, one of them is lost. This causes a warning, but is not counted.
     In a log record, the renamed field stays. Removing a field of a log record also removes its subfields, and masks its
-    value in other fields.
+    value in other fields. With `moldau.masks.strict`, a dotted name in `exclude` also finds a nested field.
     """
 
     exclude = Setting("exclude", list[str], None, doc="The fields to remove.")
@@ -371,12 +411,16 @@ class ReplaceField(_RemovesFields):
 
     def without_schema(self, data: Any) -> Any:
         """Remove and rename the fields of a schemaless key or value."""
-        fields = fields_of(data)
+        fields = self._nested.hidden_in(fields_of(data))
         included, renames = self._with_parts(fields)
         fields = {name: value for name, value in fields.items() if name in included} if included else fields.copy()
         for name in self._excluded:
             fields.pop(name, None)
         return self._renamed(fields, renames) if renames else fields
+
+    def _hidden(self, name: str, value: Any, schema_type: str) -> Any:
+        del name, value, schema_type
+        return REMOVE
 
     def _with_parts(self, fields: Collection[str]) -> tuple[frozenset[str], dict[str, str]]:
         """Return the included fields and the renames, extended to subfields: `user` also covers `user.id`."""
@@ -426,6 +470,7 @@ class ReplaceField(_RemovesFields):
         """Remove the configured fields from a log record, and mask their values in the remaining fields."""
         kept = fields.copy()
         removed = [(name, kept.pop(name)) for name in self._removed_names(fields)]
+        kept = self._nested.hidden_in(kept, removed=removed)
         return self._removal.without_copies(record, fields, kept, removed)
 
     def _removed_names(self, fields: Collection[str]) -> Collection[str]:
@@ -443,6 +488,7 @@ class ReplaceField(_RemovesFields):
         Each value in `fields` is a column of the batch, or a constant.
         """
         del topic
+        self._nested.require_none_in(fields)
         if self._removal.applies_to(fields):
             names = self._removed_names(fields)
             self._note_columns(fields, names)
@@ -452,6 +498,7 @@ class ReplaceField(_RemovesFields):
 
     def _derive(self, schema: Schema) -> Schema:
         """Return the schema with fields removed and renamed."""
+        schema = self._nested.removed_from(schema)
         included, renames = self._with_parts(schema.fields)
         kept = (included or schema.fields.keys()) - self._excluded
         fields = {name: field for name, field in schema.fields.items() if name in kept}

@@ -133,6 +133,7 @@ class DropFields(MasksCopies):
         self._has_exceptions = bool(self.exceptions)
         self.named_fields = [NamedField(glob, True, True, True) for glob in (*self.fields, *self.exceptions)]
         self.removed_by_name = [name for name in self.fields if not self._stays(name)]
+        self.hidden_fields = [NamedField(glob, True, True, True) for glob in self.removed_by_name]
         named = NamedValues(self.fields, self._stays if self._has_exceptions else None)
         self._removal = FieldRemoval(self, self.copies, named)
         self._parts = lru_cache(256)(self._parts_of)

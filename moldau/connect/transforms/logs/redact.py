@@ -136,6 +136,7 @@ class Redact(MasksCopies, LogTransform):
         self._warnings = LogLimiter(logger)
         self._copies = self.copies
         self.named_fields += [NamedField(glob, True, True, True) for glob in (*self.fields, *self.exceptions)]
+        self.hidden_fields = [NamedField(glob, True, True, True) for glob in self.fields]
         # A long line is split into several records, at word boundaries. Only secrets and custom patterns can have
         # several words, so only their matches can continue in the next record.
         self._reads_across = bool(self.named) or "secret" in (self.patterns or ())
