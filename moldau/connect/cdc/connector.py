@@ -6,10 +6,11 @@ MariaDB, the database takes the place of the schema.
 
 from __future__ import annotations
 
+import logging
 import re
 import uuid
 import zlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import ClassVar, TypeVar
 
@@ -23,6 +24,10 @@ from moldau.connect.converters.types_header import BINARY_HEADER
 from moldau.connect.destinations import Destinations
 from moldau.connect.records import TOPIC_NAME, Partition, Position
 from moldau.connect.settings import BadSettings, Secret, Setting, checking, collecting, under
+from moldau.connect.strict_masks import STRICT_MASKS
+from moldau.core.base.log_limiter import LogLimiter
+
+logger = logging.getLogger("moldau.connect")
 
 T = TypeVar("T")
 
@@ -148,6 +153,7 @@ class CaptureSource(SourceConnector):
         "column later makes the connector read its table again.",
     )
     column_exclude = Setting("column.exclude.list", str, None, doc="Regular expressions of the columns to leave out.")
+    has_strict_masks = STRICT_MASKS
     key_columns = Setting("message.key.columns", str, None, doc="Keys other than the primary key: TABLE:A,B;TABLE:C.")
     typed_columns = Setting(
         "column.propagate.source.type", str, None, doc="The columns whose schemas include their database type."
@@ -337,6 +343,7 @@ class CaptureSource(SourceConnector):
         self.propagated_types = self.patterns("datatype.propagate.source.type")
         self._keys = self._parsed("message.key.columns", lambda: _key_rules(self.key_columns or ""), _key_rules(""))
         self.placeholder_bytes = self._parsed("unavailable.value.placeholder", self._placeholder_bytes, b"")
+        self.key_warnings = LogLimiter(logger)
         self.masks = []
         for name in filter(is_mask_setting, self._given):
             with collecting(self._problems), checking(name):
@@ -431,6 +438,11 @@ class CaptureSource(SourceConnector):
         """
         names = sorted(filter(is_mask_setting, self._given))
         return zlib.crc32("".join(f"{name.partition('.salt.')[0]}={self._given[name]};" for name in names).encode())
+
+    def hides_cursor(self, table: TableId, columns: Iterable[str]) -> bool:
+        """Return whether offsets must not hold values of these columns, by which a snapshot orders a table's rows."""
+        hiding = [self.columns.exclude, *(rule.columns for rule in self.masks if rule.hides)]
+        return self.has_strict_masks and any(each.match(f"{table}.{name}") for name in columns for each in hiding)
 
     @property
     def kept_operations(self) -> Sequence[str]:

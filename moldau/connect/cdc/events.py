@@ -18,6 +18,7 @@ from msgspec import structs
 
 from moldau.client.views.captured_tables import MASKED, SourceType
 from moldau.connect.cdc.connector import DEBEZIUM_VERSION, CaptureSource
+from moldau.connect.cdc.key_masks import key_masking
 from moldau.connect.cdc.masks import Mask
 from moldau.connect.cdc.names import TableId, adjusted
 from moldau.connect.cdc.schemas import INT64, STRING, TRANSACTION_BLOCK, optional, stand_in, zero
@@ -107,7 +108,7 @@ class TableEvents:
             if column.schema is not None
         }
         key = connector.message_key(table, list(known), primary_key)
-        self.key_fields = [known[name] for name in key if name in known]
+        self.key_fields = [self._key_field(known[name], columns[known[name].at]) for name in key if name in known]
         selected = (field for name, field in known.items() if connector.columns.match(f"{table}.{name}"))
         self.fields = [self._masked(field, columns[field.at]) for field in selected]
         self.column_names = [columns[field.at].name for field in self.fields]
@@ -133,6 +134,11 @@ class TableEvents:
         name = adjusted(column.name, self._connector.field_adjustment, is_field=True)
         has_own_zero = column.zero is not None and not schema.optional and schema.default is None
         return Field(name, at, schema, None, column.zero if has_own_zero else stand_in(schema))
+
+    def _key_field(self, field: Field, column: Column) -> Field:
+        """Return a column's field as it appears in keys. Raise ConfigError if it would reveal a hidden column."""
+        schema, mask = key_masking(self._connector, self.table, column.name, field.schema, column.length)
+        return field._replace(schema=schema, mask=mask)
 
     def _masked(self, field: Field, column: Column) -> Field:
         """Return the field with the column's mask applied. If configured, add the database type to the schema.

@@ -63,6 +63,13 @@ class TableScan(msgspec.Struct, omit_defaults=True):
     # True if the scan exists only to deliver headers to the sinks. It then reads a single row. The headers of that
     # row's record report new columns, or the end of an earlier scan.
     is_carrier: bool = False
+    has_hidden_key: bool = False  # set by the reader if offsets must not hold `after` and `last`
+
+    def for_offset(self) -> TableScan:
+        """Return the scan as an offset stores it. Without its keys, it begins at the first row after a restart."""
+        if not self.has_hidden_key:
+            return self
+        return msgspec.structs.replace(self, after=None, last=None, has_hidden_key=False)
 
 
 class Chunk(NamedTuple):
@@ -156,7 +163,8 @@ class IncrementalSnapshot:
         if self._column_lists is not None:
             position[_COLUMN_LISTS] = self._column_lists
         if self._state.scans or self._state.blocking:
-            position[_STATE] = pack(self._state)
+            scans = [scan.for_offset() for scan in self._state.scans]
+            position[_STATE] = pack(msgspec.structs.replace(self._state, scans=scans))
         return position
 
     @property

@@ -5,6 +5,9 @@ and its schema (or schema id) into these bytes. So rows move even if a key colum
 
 After a move, a row has records in two partitions, and a sink that lags could apply an older record last. A new snapshot
 repairs this, because sinks skip all records that are older than the snapshot.
+
+A row gets another key altogether if a key column starts or stops being hashed, or if its hash gets another length. That
+needs a snapshot with any number of partitions, so that sinks can delete the rows with the old keys.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ from operator import attrgetter
 import msgspec
 
 from moldau.connect.cdc.connector import CaptureSource
+from moldau.connect.cdc.key_masks import has_hashed_field
 from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.stored_state import pack, unpack
 from moldau.connect.records import Position, Schema, SourceRecord
@@ -26,6 +30,11 @@ _KEY_SCHEMA = attrgetter("key_schema")
 _EFFECT = (
     "so rows move to other partitions, and a lagging consumer may keep outdated values. Send a snapshot signal once "
     "your consumers have caught up. A SQL sink needs no signal if it deletes rows that a snapshot lacks"
+)
+_HASHED = 1 << 32  # added to the checksum of a key that has a hashed field
+_NEW_HASH = (
+    "the hashing of its key has changed, so its rows may have new keys. A compacted topic keeps the records with the "
+    "old keys, and so does a sink that does not delete the rows that a snapshot lacks"
 )
 
 
@@ -53,6 +62,7 @@ class KeyPlacement:
         # Prevents endless re-reads of a table whose keys alternate between two schemas. Each entry is a change that
         # this run has seen: (topic, old checksum, new checksum). The same change causes only one re-read.
         self._transitions: set[tuple[str, int, int]] = set()
+        self._rehashed: set[str] = set()  # the topics whose new key schema has, or replaces, a hashed field
         self._prune_above = 0
 
     @property
@@ -79,12 +89,15 @@ class KeyPlacement:
             if 0 < placement.partitions < count:
                 self._connector.history.repartitioned(placement.table)
                 moved.append((placement.table, f"its topic now has more partitions, {_EFFECT}"))
+            elif placement.has_new_form and topic in self._rehashed:
+                moved.append((placement.table, _NEW_HASH))
             elif placement.has_new_form and count > 1:
                 moved.append((placement.table, f"the name, type or default of a key column changed, {_EFFECT}"))
             placement.partitions = count
             placement.has_new_form = False
             self._position = None
             self._unchecked.remove(topic)
+            self._rehashed.discard(topic)
         return moved
 
     def _note(self, record: SourceRecord, schema: Schema) -> None:
@@ -98,7 +111,7 @@ class KeyPlacement:
         if table is None or AWAITS_SNAPSHOT in record.headers:
             return
         mark = find_mark(record.headers)
-        form = zlib.crc32(msgspec.json.encode(schema.fields, enc_hook=str))
+        form = zlib.crc32(msgspec.json.encode(schema.fields, enc_hook=str)) + _HASHED * has_hashed_field(schema)
         snapshot = mark.id if mark else 0
         placement = self._placements.get(topic) or _Placement(table, form, -1)
         transition = topic, placement.key_form, form
@@ -110,6 +123,8 @@ class KeyPlacement:
         elif transition not in self._transitions:
             self._transitions.add(transition)
             placement.has_new_form = True
+            if (form | placement.key_form) & _HASHED:
+                self._rehashed.add(topic)
         placement.key_form, self._placements[topic], self._position = form, placement, None
         self._unchecked.add(topic)
 

@@ -6,7 +6,7 @@
 | `column.mask.with.N.chars` | N times `*` |
 | `column.mask.hash.ALGORITHM.with.salt.SALT`, also with `hash.v2` | its hash |
 
-Keys are not masked.
+For a column of the key, see `key_masks`.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ import hashlib
 import re
 import struct
 from collections.abc import Callable, Mapping
+from enum import StrEnum
 from typing import Any, NamedTuple
 
 from msgspec import structs
@@ -33,6 +34,14 @@ def is_mask_setting(name: str) -> bool:
     return any(pattern.fullmatch(name) for pattern in (_TRUNCATE, _MASK, _HASH))
 
 
+class MaskKind(StrEnum):
+    """The kinds of mask settings. Messages show these names, because a setting's full name may contain a salt."""
+
+    TRUNCATE = "column.truncate.*"
+    STARS = "column.mask.with.*"
+    HASH = "column.mask.hash.*"
+
+
 class MaskRule(NamedTuple):
     """A parsed mask setting: the columns that it selects, and how it changes their values.
 
@@ -40,9 +49,15 @@ class MaskRule(NamedTuple):
     the rule does not support the column's type.
     """
 
+    kind: MaskKind
     columns: Patterns
     apply: Callable[[Schema, int | None], tuple[Schema, Mask] | None]
-    hides: bool = True  # false if the rule only shortens values
+    kept_length: int = 0  # the rule leaves a value unchanged up to this length
+
+    @property
+    def hides(self) -> bool:
+        """Whether the rule replaces values, and does not only shorten them."""
+        return self.kind is not MaskKind.TRUNCATE
 
 
 def mask_rule(name: str, columns: str, placeholder: bytes) -> MaskRule:
@@ -59,14 +74,17 @@ def mask_rule(name: str, columns: str, placeholder: bytes) -> MaskRule:
     if match := _TRUNCATE.fullmatch(name):
         most = int(match[1])
         truncate = of_values(lambda value: value[:most])
-        return MaskRule(Patterns(columns), lambda schema, _: _truncating(schema, most, truncate), hides=False)
+        return MaskRule(
+            MaskKind.TRUNCATE, Patterns(columns), lambda schema, _: _truncating(schema, most, truncate), most
+        )
     if match := _MASK.fullmatch(name):
         stars = "*" * int(match[1])
-        return MaskRule(Patterns(columns), lambda schema, _: _masking(schema, lambda _: stars))
+        return MaskRule(MaskKind.STARS, Patterns(columns), lambda schema, _: _masking(schema, lambda _: stars))
     match = _HASH.fullmatch(name)
     assert match is not None
     digest = _hasher(match[2], match[3].encode(), str.encode if match[1] else _java_serialized)
     return MaskRule(
+        MaskKind.HASH,
         Patterns(columns),
         lambda schema, length: _masking(schema, of_values(lambda text: digest(text)[:length])),
     )

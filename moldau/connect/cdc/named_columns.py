@@ -75,13 +75,15 @@ def require_no_successor(connector: CaptureSource, table: TableId, before: Set[s
 
 
 def require_no_hidden_key(connector: CaptureSource, table: TableId, added: Iterable[str]) -> None:
-    """Raise ConfigError if a masked or excluded column was added to the key, because keys are never masked.
+    """Raise ConfigError if a masked or excluded column was added to the key, which would publish its values.
 
-    A column that the user has named in `message.key.columns` is allowed.
+    A column that the user has named in `message.key.columns` is allowed. Strict masks are left to `key_masks`.
     """
     for column in added:
         name = f"{table}.{column}"
-        is_masked = any(rule.hides and rule.columns.match(name) for rule in connector.masks)
+        is_masked = not connector.has_strict_masks and any(
+            rule.hides and rule.columns.match(name) for rule in connector.masks
+        )
         if (is_masked or not connector.columns.match(name)) and not connector.message_key(table, [column], ()):
             raise ConfigError(
                 f"the masked or excluded column {name} has become a part of the key, so its values would be published. "

@@ -43,6 +43,7 @@ def validated(connector: str, name: str) -> ConnectorConfig:
         ("DebeziumJdbcSink", "heartbeat.interval.ms"),
     ],
 )
+@pytest.mark.old_defaults  # a newer set adds settings of its own
 def test_a_setting_of_something_else_is_ignored(connector: str, name: str) -> None:
     config = validated(connector, name)
     assert list(config.ignored) == [name]

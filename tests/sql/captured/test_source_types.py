@@ -193,7 +193,7 @@ def test_grouping_by_the_key_allows_the_other_columns_of_its_table(shop, port):
 
 
 def test_a_column_that_the_connector_masks_is_plain_text_and_no_key(shop, port):
-    shop.config["column.mask.with.3.chars"] = "public.t.ip"
+    shop.config |= {"column.mask.with.3.chars": "public.t.ip", "moldau.masks.strict": "false"}
     shop.capture("CREATE TABLE t (ip inet PRIMARY KEY, n int); INSERT INTO t VALUES ('::1', 1), ('::2', 2)")
     assert rows(shop, port, "SELECT ip, sum(n) FROM shop.t GROUP BY ip ORDER BY ip") == [("***", 3)]
 

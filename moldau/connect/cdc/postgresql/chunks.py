@@ -62,6 +62,7 @@ class PostgresChunks:
                 raise CannotScan("the table has no primary key; give a surrogate-key, or use a blocking snapshot")
             if scan.last is not None and len(scan.last) != len(key):
                 raise CannotScan("the table's key has changed during the snapshot")
+            scan.has_hidden_key = self._context.settings.hides_cursor(scan.table, key)
             with self._connection.transaction():
                 self._connection.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ READ ONLY")
                 self._connection.execute("SET LOCAL lock_timeout = '2s'")

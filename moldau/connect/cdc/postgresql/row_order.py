@@ -28,14 +28,15 @@ class RowOrder:
         self._facts = [table.facts.columns[name] for name in columns]
 
     @classmethod
-    def of(cls, table: StoredTable, available: Sequence[str]) -> RowOrder:
+    def of(cls, table: StoredTable, available: Sequence[str], *, hides_key: bool = False) -> RowOrder:
         """Return the order in which to read a table.
 
-        Rows are sorted by key if all key columns are in `available`, and otherwise by a hash of the row.
+        Rows are sorted by key if all key columns are in `available`, and otherwise by a hash of the row. With
+        `hides_key`, they are sorted by a hash of the key, so that no cursor has the key itself.
         """
         key = table.facts.row_key
         has_key = bool(key) and {*key} <= {*available}
-        return cls(table, key if has_key else available, is_hashed=not has_key)
+        return cls(table, key if has_key else available, is_hashed=hides_key or not has_key)
 
     @classmethod
     def resumed(cls, table: StoredTable, cursor: Cursor) -> RowOrder | None:

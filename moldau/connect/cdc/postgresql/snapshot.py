@@ -207,7 +207,9 @@ class Snapshot:
         available = [name for name in table.names if not is_overridden or name in {column.name for column in described}]
         order = self._cursors.get(pending.table, (None, None))[1] if pending.cursor else None
         logged = [name for name in available if not stored.facts.columns[name].is_generated]
-        order = order or RowOrder.of(stored, logged)
+        order = order or RowOrder.of(
+            stored, logged, hides_key=self._settings.hides_cursor(table.id, stored.facts.row_key)
+        )
         places = table.places(order.columns) or []
         is_small = size <= _SMALL_TABLE_BYTES and not (stored.is_partitioned or is_overridden or pending.cursor)
         is_ordered = not (order.is_hashed and is_small)

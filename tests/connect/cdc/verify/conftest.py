@@ -8,8 +8,11 @@ from pathlib import Path
 import pytest
 
 from tests.connect.cdc.mysql.conftest import binlog_mariadb, binlog_mysql  # noqa: F401 - fixtures
+from tests.connect.cdc.mysql.mysql_capture import MySqlCapture
 from tests.connect.cdc.postgresql.conftest import logical_server  # noqa: F401
 from tests.connect.cdc.verify.database_pair import Pair, Side, mysql_side, postgresql_side, sqlite_side
+from tests.support.apps.mariadb import MariaDB
+from tests.support.apps.postgres_capture import Database, Run
 
 
 @pytest.fixture
@@ -50,3 +53,17 @@ def pair(pair_of: Callable[[str, str], Pair]) -> Pair:
 )
 def any_pair(request: pytest.FixtureRequest, pair_of: Callable[[str, str], Pair]) -> Pair:
     return pair_of(*request.param.split("-"))
+
+
+@pytest.fixture(params=["binlog_mariadb", "logical_server"])
+def capture(request):
+    """A connector, the function that runs it to the end, and one that runs statements."""
+    server = request.getfixturevalue(request.param)
+    if isinstance(server, MariaDB):
+        server.emptied()
+        connector = MySqlCapture(server)
+        yield connector, connector.run, connector.sql
+    else:
+        run = Run(database := Database(server))
+        with database.connection:
+            yield run, run.catch_up, database.run

@@ -72,20 +72,6 @@ def test_initial_only_ends_although_a_column_was_added(logical_server: PostgreSQ
     assert (len(run.records), run.source.counts["rereads"]) == (2, 0)
 
 
-@pytest.fixture(params=["binlog_mariadb", "logical_server"])
-def capture(request):
-    """A connector, the function that runs it to the end, and one that runs statements."""
-    server = request.getfixturevalue(request.param)
-    if isinstance(server, MariaDB):
-        server.emptied()
-        connector = MySqlCapture(server)
-        yield connector, connector.run, connector.sql
-    else:
-        run = Run(database := Database(server))
-        with database.connection:
-            yield run, run.catch_up, database.run
-
-
 @pytest.mark.parametrize(
     ("setting", "rename", "table", "column"),
     [("column.exclude.list", "COLUMN ssn TO tax_id", "t", "tax_id"), ("column.mask.with.3.chars", "TO u", "u", "ssn")],

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 from collections.abc import Callable
 from pathlib import Path
@@ -69,6 +70,15 @@ def test_a_column_that_should_be_masked_must_be_masked(users: Pair) -> None:
     users.copy()
     users.target("UPDATE users SET mail = '2@example.org', secret = 's' WHERE id = 2")
     assert users.differences() == [("different", 2, "mail", "secret")]
+
+
+def test_rows_are_matched_by_their_hashed_key(users: Pair) -> None:
+    users.capture |= {"column.mask.hash.v2.SHA-256.with.salt.x": "public.users.mail", "moldau.masks.strict": "true"}
+    users.capture["message.key.columns"] = "public.users:mail"
+    users.sink["table.name.format"] = "users"
+    users.copy()
+    users.target("UPDATE users SET name = 'other' WHERE id = 2")
+    assert users.differences() == [("different", hashlib.sha256(b"x2@example.org").hexdigest(), "name")]
 
 
 def test_debeziums_sink_names_tables_and_keys_in_its_own_way(users: Pair) -> None:

@@ -116,6 +116,7 @@ class Chunks:
             raise CannotScan("the table needs a primary key, or a unique NOT NULL column as the signal's surrogate-key")
         if any(key is not None and len(key) != len(names) for key in (scan.after, scan.last)):
             raise CannotScan(_KEY_CHANGED)
+        scan.has_hidden_key = self._settings.hides_cursor(table.id, names)
         return captured, KeyOrder(table, names)
 
     def _select(self, scan: TableScan, captured: CapturedTable, order: KeyOrder, *clauses: str) -> list[list[Any]]:

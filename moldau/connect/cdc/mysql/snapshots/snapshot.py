@@ -7,7 +7,7 @@ have all rows up to the cursor, as they were at that position.
 After a crash, a new view is opened at a later binlog position. First the connector reads the binlog up to that
 position. It skips changes to rows whose key is after the cursor, because the new view includes those changes. Then it
 reads the new view from the cursor on. In this way no row is sent twice, and no change is lost. A partly read table
-without a key has no cursor, and is read again from its start.
+without a key, or with a hidden one, has no cursor, and is read again from its start.
 
 The snapshot also continues in a new view if it blocks a schema change, or if a table was altered after the view began.
 """
@@ -222,7 +222,8 @@ class Snapshot:
         is_repeated = self.progress.is_repeated
         self.progress = Progress(done, is_repeated=is_repeated)
         if not is_last:
-            after = row.order.cursor(row.cells) if names else None
+            can_resume = names and not self._settings.hides_cursor(table.id, names)
+            after = row.order.cursor(row.cells) if can_resume else None
             self.progress = Progress(done, table.id, names, _key_types(table, names), after, is_repeated)
 
     def _all_rows(self) -> Iterator[_Row]:
