@@ -34,6 +34,7 @@ def image(request: pytest.FixtureRequest) -> Image:
 
 
 @pytest.fixture
-def network(tmp_path: Path) -> Iterator[Network]:
-    with Network(tmp_path) as opened:
+def network(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Network]:
+    """A network with IPv4, or with the subnet that a test gives as an indirect parameter."""
+    with Network(tmp_path, getattr(request, "param", containers.IPV4)) as opened:
         yield opened

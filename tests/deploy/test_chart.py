@@ -22,6 +22,7 @@ from tests.support.deploy.kubernetes import CHART, NAME, NAMESPACE, RELEASE, Con
 pytestmark = pytest.mark.external
 
 BALANCER = "MOLDAU_MOLDAU_BALANCER_ENABLE"
+PROTOCOLS = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP"
 
 
 def helm(*arguments: str, values: Mapping[str, Any]) -> subprocess.CompletedProcess[str]:
@@ -129,6 +130,7 @@ def test_the_server_rejects_an_unknown_field(api: ControlPlane) -> None:
         ({"programs": {"pages": {**PROGRAM, "args": ["--rebuild"]}}}, "a rebuild needs replicas=1"),
         ({"programs": {"pages": {**PROGRAM, "settings": {"state.dir": "/tmp"}}}}, "the chart sets it"),
         ({"programs": {"p" * 40: PROGRAM}}, "more than the 52 characters"),
+        ({"ipFamilies": ["ipv6"]}, "must be one of 'IPv4', 'IPv6'"),
         # What other charts call it.
         ({"replicaCount": 5}, "'replicaCount' not allowed"),
         ({"storage": {"class": "fast"}}, "'class' not allowed"),
@@ -150,10 +152,61 @@ def test_records_have_as_many_copies_as_there_are_nodes_for(name: str, copies: t
 
 def test_kubernetes_accepts_upgrades_and_they_keep_the_cluster_id(release: Release) -> None:
     names = ("as it is", "without logins", "everything", "registry without https")
-    settings = [variables(release.apply(VALUES[name])) for name in names]
+    settings = [variables(release.apply({**VALUES[name], "changeProtocolTo": "SASL_SSL"})) for name in names]
     assert len({each["CLUSTER_ID"] for each in settings}) == 1
     assert [each["MOLDAU_AUTO_FORMAT_ENABLE"] for each in settings] == ["true", "false", "false", "false"]
-    assert variables(release.apply(VALUES["a company's cluster"]))["CLUSTER_ID"] == "MkU3OEVBNTcwNTJENDM2Qk"
+    company = {**VALUES["a company's cluster"], "changeProtocolTo": "SASL_PLAINTEXT"}
+    assert variables(release.apply(company))["CLUSTER_ID"] == "MkU3OEVBNTcwNTJENDM2Qk"
+
+
+def test_an_upgrade_changes_the_protocol_between_nodes_only_on_demand(release: Release) -> None:
+    tls = {"tls": SECURE["tls"]}
+    release.apply({})
+    for values in (tls, {**tls, "replicas": 1, "controllers": 1}, {**tls, "changeProtocolTo": "SASL_SSL"}):
+        with pytest.raises(AssertionError, match=r"from PLAINTEXT to SSL\..* --set changeProtocolTo=SSL .* delete pod"):
+            release.apply(values)
+    assert variables(release.apply({**tls, "changeProtocolTo": "SSL"}))[PROTOCOLS] == "CLIENTS:SSL,CONTROLLER:SSL"
+    release.apply(tls)
+    with pytest.raises(AssertionError, match="from SSL to SASL_SSL"):
+        release.apply({**tls, "sasl": SECURE["sasl"], "changeProtocolTo": "SSL"})
+
+
+def test_a_single_node_changes_its_protocol_unless_it_gets_company(release: Release) -> None:
+    release.apply(VALUES["one node"])
+    secure = {**VALUES["one node"], "tls": SECURE["tls"]}
+    with pytest.raises(AssertionError, match="changeProtocolTo"):
+        release.apply({**secure, "replicas": 2})
+    assert variables(release.apply(secure))[PROTOCOLS] == "CLIENTS:SSL,CONTROLLER:SSL"
+
+
+@pytest.mark.parametrize(("name", "policy"), [("IPv6", "SingleStack"), ("dual stack", "RequireDualStack")])
+def test_every_service_and_listener_has_the_chosen_ip_families(name: str, policy: str) -> None:
+    services = [manifest["spec"] for manifest in manifests(name) if manifest["kind"] == "Service"]
+    families = {(service["ipFamilyPolicy"], *service["ipFamilies"]) for service in services}
+    assert families == {(policy, *VALUES[name]["ipFamilies"])}
+    assert "0.0.0.0" not in json.dumps(manifests(name))
+    assert variables(only(name, "StatefulSet"))["MOLDAU_MOLDAU_METRICS_LISTENER"] == ":9644"
+
+
+@pytest.mark.parametrize(("address", "host"), [("fd00::5", "[fd00::5]"), ("10.0.0.5", "10.0.0.5")])
+def test_a_pod_advertises_an_address_of_either_family(address: str, host: str) -> None:
+    (container,) = only("dual stack", "StatefulSet", "-program-pages")["spec"]["template"]["spec"]["containers"]
+    script = "\n".join(container["args"][0].splitlines()[-3:]).replace("cd ", ": ").replace("exec moldau", "echo")
+    words = subprocess.check_output(["sh", "-euc", script], env={"POD_IP": address}, text=True, timeout=30).split()
+    assert f"application.server={host}:8084" in words
+
+
+def test_several_consoles_keep_a_browser_on_its_replica_behind_an_ingress() -> None:
+    def annotations(name: str) -> list[Object]:
+        return [only(name, kind, "-console")["metadata"].get("annotations", {}) for kind in ("Ingress", "Service")]
+
+    ingress, service = annotations("two consoles")
+    assert ingress == {
+        "nginx.ingress.kubernetes.io/affinity": "cookie",
+        "nginx.ingress.kubernetes.io/affinity-mode": "balanced",  # the user's own
+    }
+    assert (service["traefik.ingress.kubernetes.io/service.sticky.cookie"], service["team"]) == ("true", "data")
+    assert annotations("a company's cluster") == [{}, {}]
 
 
 def test_the_balancer_is_on_for_a_new_installation_until_it_is_turned_off(release: Release) -> None:

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.deploy.chart_values import CONNECTOR, OUTSIDE, PAGES, PROGRAM, VALUES
-from tests.support.deploy.containers import Container, Network
+from tests.support.deploy.chart_values import CONNECTOR, OUTSIDE, PAGES, PROGRAM, SECURE_NODES, VALUES
+from tests.support.deploy.containers import IPV4, IPV6, Container, Network
 from tests.support.deploy.image import Image
 from tests.support.deploy.kubelet import MACHINES, Kubelet
 from tests.support.deploy.kubernetes import CHART, CORE, NAME, NAMESPACE, RELEASE, ControlPlane
@@ -83,8 +83,52 @@ def test_three_nodes_keep_a_record_through_the_manuals_upgrade(api: ControlPlane
     uninstall(kubelet)
 
 
-def test_a_cluster_with_logins_serves_the_rest(api: ControlPlane, kubelet: Kubelet, tmp_path: Path) -> None:
-    kubelet.helm("install", *api.chart_arguments(VALUES["everything"]), "--wait")
+def test_three_nodes_keep_a_record_when_tls_and_logins_are_turned_on(api: ControlPlane, kubelet: Kubelet) -> None:
+    kubelet.helm("install", *api.chart_arguments(VALUES["as it is"]), "--wait")
+    write_record(kubelet.containers[NODES[0]])
+    secure = api.chart_arguments({**SECURE_NODES, "changeProtocolTo": "SASL_SSL"})
+    kubelet.helm("upgrade", *secure)
+    nodes = f"app.kubernetes.io/instance={RELEASE},app.kubernetes.io/component=node"
+    assert api.run("kubectl", "delete", "pod", "--wait=false", "-l", nodes).returncode == 0
+    kubelet.helm(*UPGRADE, "--set=changeProtocolTo=")
+    node = kubelet.containers[NODES[0]]
+    assert "security.protocol=SASL_SSL" in node.output("cat", "/tmp/client.properties")
+    node.output("moldau", "cluster", "health")
+    assert has_record(node)
+    uninstall(kubelet)
+
+
+@pytest.mark.parametrize("network", [IPV6], indirect=True)
+def test_the_pods_reach_each_other_with_only_ipv6(api: ControlPlane, kubelet: Kubelet, network: Network) -> None:
+    kubelet.helm("install", *api.chart_arguments(VALUES["IPv6"]))
+    kubelet.run_until(lambda: NODES[0] in kubelet.containers)
+    node = kubelet.containers[NODES[0]]
+    kubelet.run_until(lambda: node.call("moldau", "topic", "create", "views", "--partitions=4").returncode == 0)
+    kubelet.helm(*UPGRADE)
+    node.output("moldau", "produce", "views", text='{"page": "docs"}\n' * 2)
+    described = node.output("moldau", "cluster", "config", "1", "--output", "json")
+    assert f"EXTERNAL://[{network.host_address}]:30021" in described
+
+    # One pod of each pair must pass the request on to the other.
+    for pod in kubelet.containers_of(f"{NAME}-program-"):
+        wait_for_page(node, f"http://[{pod.address}]:8084/tables/per-page/docs", '"views":2')
+    as_json = ["-H", "Content-Type: application/json", "-d"]
+    for pod in kubelet.containers_of(f"{NAME}-registry-"):
+        schema = json.dumps({"schema": '"string"'})
+        wait_for_page(node, f"http://[{pod.address}]:8081/subjects/{pod.address}/versions", '"id":1', *as_json, schema)
+    connector = f"http://{NAME}-connect:8083/connectors/lines"
+    wait_for_page(node, f"{connector}/config", "lines", "-X", "PUT", *as_json, CONNECTOR)
+    assert '"worker_id":"[fd00:89::' in wait_for_page(node, f"{connector}/status", '"RUNNING"')
+    uninstall(kubelet)
+
+
+@pytest.mark.parametrize(
+    ("network", "families"), [(IPV4, []), (IPV4, ["IPv4", "IPv6"]), (IPV6, ["IPv6", "IPv4"])], indirect=["network"]
+)
+def test_a_cluster_with_logins_serves_the_rest(
+    api: ControlPlane, kubelet: Kubelet, families: list[str], tmp_path: Path
+) -> None:
+    kubelet.helm("install", *api.chart_arguments({**VALUES["everything"], "ipFamilies": families}), "--wait")
     node = kubelet.containers[NODES[1]]
     node.output("moldau", "user", "create", "alice", "--generate")
     write_record(node)

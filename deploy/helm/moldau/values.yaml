@@ -11,6 +11,10 @@ clusterId: ""
 # values, as ../sample-values.yaml does. The chart chooses none, so that an upgrade does not change a working job.
 defaults: ""
 
+# The IP families of the listeners and Services: [IPv6], or [IPv4, IPv6] or [IPv6, IPv4] in a dual-stack cluster.
+# []: the pods listen on IPv4 only. Kubernetes rejects a later change of a Service's first family.
+ipFamilies: []
+
 # Nodes. The first `controllers` of them keep the metadata and elect leaders; it must not change later.
 replicas: 3
 controllers: 3
@@ -57,6 +61,11 @@ sasl:
   enabled: false
   secretName: ""
   secretKey: password
+
+# A change of tls.enabled or sasl.enabled needs a restart of all nodes together, so `helm upgrade` rejects it. To accept
+# the outage, name the new protocol here: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL. Then delete the nodes' pods.
+# `helm template` (Argo CD) cannot see the running nodes, and rejects nothing.
+changeProtocolTo: ""
 
 # Clients outside of the Kubernetes cluster: a Service for each node, and an address by which clients reach it.
 external:
@@ -116,7 +125,10 @@ metrics:
 # them the console listens in its pod only: `kubectl port-forward` opens it.
 console:
   enabled: false
+  # A session lives in one replica. With more than one, ingress-nginx and Traefik are told to keep each browser on its
+  # replica with a cookie. Other controllers need their own `ingress.annotations` or `serviceAnnotations` for that.
   replicas: 1
+  serviceAnnotations: {}
   url: ""          # the address in browsers, behind a proxy of your own
   # Single sign-on. The brokers need OAUTHBEARER and the provider's keys, in `config`.
   oidc:

@@ -60,6 +60,33 @@ VALUES: dict[str, dict[str, Any]] = {
             },
         },
     },
+    "IPv6": {
+        "ipFamilies": ["IPv6"],
+        "controllers": 1,
+        "replicas": 2,
+        "storage": {"format": "always"},
+        "external": {"enabled": True, "type": "NodePort", "port": 30020},
+        "registry": {"enabled": True},
+        "connect": {"enabled": True, "cluster": True, "replicas": 2},
+        "programs": {"pages": PROGRAM},
+    },
+    "dual stack": {
+        **SECURE,
+        "ipFamilies": ["IPv4", "IPv6"],
+        "programs": {"pages": {**PROGRAM, "loginSecretName": "pages"}},
+    },
+    "two consoles": {
+        "sasl": SECURE["sasl"],
+        "console": {
+            "enabled": True,
+            "replicas": 2,
+            "serviceAnnotations": {"team": "data"},
+            "ingress": {
+                "host": "kafka.example.org",
+                "annotations": {"nginx.ingress.kubernetes.io/affinity-mode": "balanced"},
+            },
+        },
+    },
     "logs with metadata": {"logs": {"enabled": True, "metadata": {"enabled": True, "annotations": ["team/*"]}}},
     "logs of Docker": {"logs": {"enabled": True, "runAsRoot": True, "extraHostPaths": ["/var/lib/docker/containers"]}},
     "without logins": {"console": {"enabled": True}, "registry": {"enabled": True}},

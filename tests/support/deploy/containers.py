@@ -16,6 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple, Self
 
+from moldau.cli.common.addresses import join_address
 from tests.support import requirements
 from tests.support.deploy.deploy_files import ROOT
 from tests.support.deploy.image import Image
@@ -23,7 +24,6 @@ from tests.support.waiting import wait_until
 
 PATIENCE_S = 200.0  # several interpreters start at once, and their health checks too
 HEALTH_PORT = 9644
-HOST_ADDRESS = "10.89.0.1"
 _PROGRAMS = ("unshare", "nsenter", "setpriv", "chroot", "ip", "mount", "curl", "socat")
 _HOSTS_BYTES = 16384
 # They may be on other file systems than /, which an overlay does not show.
@@ -69,6 +69,20 @@ class Spec(NamedTuple):
     host_network: bool = False
 
 
+class Subnet(NamedTuple):
+    """The addresses of a network: `prefix` and a number, which is 1 for the host. `ip address` takes the `options`."""
+
+    prefix: str
+    options: str
+
+    def address(self, number: int) -> str:
+        return f"{self.prefix}{number}"
+
+
+IPV4 = Subnet("10.89.0.", "/24")
+IPV6 = Subnet("fd00:89::", "/64 nodad")
+
+
 class _Namespaces:
     """A process that only holds namespaces. It ends with its standard input."""
 
@@ -90,11 +104,11 @@ class _Namespaces:
 class Container:
     """One container. `Network.add` creates it, and `start` runs its main process as process 1."""
 
-    def __init__(self, name: str, number: int, spec: Spec, directory: Path, host: _Namespaces) -> None:
+    def __init__(self, name: str, number: int, spec: Spec, directory: Path, host: _Namespaces, subnet: Subnet) -> None:
         self.name = name
         self.spec = spec
         self._host = host
-        self.address = HOST_ADDRESS if spec.host_network else f"10.89.0.{number}"
+        self.address = subnet.address(1 if spec.host_network else number)
         self.log = directory / f"{name}.log"
         self._hosts = directory / f"{number}.hosts"
         self._layers = directory / f"{number}.layers"
@@ -110,7 +124,7 @@ class Container:
         if not spec.host_network:
             host.ip(f"link add port{number} type veth peer name eth0 netns {self._namespaces.pid}")
             host.ip(f"link set port{number} master br0 up")
-            self._namespaces.ip(f"address add {self.address}/24 dev eth0")
+            self._namespaces.ip(f"address add {self.address}{subnet.options} dev eth0")
             self._namespaces.ip("link set eth0 up")
 
     def start(self, arguments: Sequence[str]) -> None:
@@ -139,7 +153,8 @@ class Container:
 
     def accepts(self, address: str, port: int) -> bool:
         """Return whether a connection from this container to that port is accepted."""
-        return self._run_tool("socat", "-u", "/dev/null", f"TCP:{address}:{port},connect-timeout=5").returncode == 0
+        target = f"TCP:{join_address(address, port)},connect-timeout=5"
+        return self._run_tool("socat", "-u", "/dev/null", target).returncode == 0
 
     def wait_until_healthy(self) -> None:
         """Repeat the image's health check until it passes."""
@@ -263,8 +278,10 @@ class Container:
 class Network:
     """A host with a bridge for containers. Leaving the context ends all of them."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, subnet: Subnet = IPV4) -> None:
         self._directory = directory
+        self._subnet = subnet
+        self.host_address = subnet.address(1)
         self._containers: list[Container] = []
         self._last_number = 1
         self._addresses: Mapping[str, str] = {}
@@ -273,7 +290,7 @@ class Network:
     def add(self, name: str, spec: Spec, *, listed: bool = True) -> Container:
         """Create a container with a new address. If it is `listed`, the others find it by its name."""
         self._last_number += 1
-        container = Container(name, self._last_number, spec, self._directory, self._host)
+        container = Container(name, self._last_number, spec, self._directory, self._host, self._subnet)
         self._containers.append(container)
         own = {name: container.address} if listed and not spec.host_network else {}
         self.set_addresses({**self._addresses, **own})
@@ -303,7 +320,8 @@ class Network:
         need()
         # A bridge without an address of its own would take that of a port, and change it when the port is removed.
         bridge = "ip link add br0 address 02:00:00:00:00:01 type bridge; ip link set br0 up"
-        self._host = _Namespaces(["unshare", "--net"], f"{bridge}; ip address add {HOST_ADDRESS}/24 dev br0")
+        address = f"ip address add {self.host_address}{self._subnet.options} dev br0"
+        self._host = _Namespaces(["unshare", "--net"], f"{bridge}; {address}")
         return self
 
     def __exit__(self, *_error: object) -> None:

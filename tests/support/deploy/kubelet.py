@@ -16,7 +16,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tests.support.deploy.containers import HOST_ADDRESS, Container, Mount, Network, Spec
+from moldau.cli.common.addresses import join_address
+from tests.support.deploy.containers import Container, Mount, Network, Spec
 from tests.support.deploy.image import Image
 from tests.support.deploy.kubernetes import CORE, NAMESPACE, ControlPlane, Object
 from tests.support.waiting import wait_until
@@ -136,7 +137,8 @@ class Kubelet:
             if "tcpSocket" in probe:
                 return self._machine.accepts(container.address, ports[probe["tcpSocket"]["port"]])
             request = probe["httpGet"]
-            url = f"{request['scheme'].lower()}://{container.address}:{ports[request['port']]}{request['path']}"
+            address = join_address(container.address, ports[request["port"]])
+            url = f"{request['scheme'].lower()}://{address}{request['path']}"
             return self._machine.get(url, "--insecure").endswith("200")  # a kubelet verifies no certificate
 
         return all(passes(spec[kind]) for kind in ("startupProbe", "livenessProbe", "readinessProbe") if kind in spec)
@@ -151,7 +153,7 @@ class Kubelet:
 
     def _publish_names(self) -> None:
         slices = self._api.request("GET", f"/apis/discovery.k8s.io/v1/namespaces/{NAMESPACE}/endpointslices")["items"]
-        addresses = {}
+        addresses: dict[str, str] = {}
         for service in self._api.request("GET", f"{CORE}/services")["items"]:
             name = service["metadata"]["name"]
             ready = []
@@ -161,7 +163,7 @@ class Kubelet:
                     assert ports == {port["port"] for port in service["spec"]["ports"]}, "ports are not translated"
                     ready += [endpoint for endpoint in part["endpoints"] if endpoint["conditions"]["ready"]]
             # The host refuses connections, as kube-proxy does for a Service without ready pods.
-            address = min((endpoint["addresses"][0] for endpoint in ready), default=HOST_ADDRESS)
+            address = min((endpoint["addresses"][0] for endpoint in ready), default=self._network.host_address)
             addresses |= dict.fromkeys([name, f"{name}.{NAMESPACE}", f"{name}.{NAMESPACE}.svc"], address)
             if external := service["metadata"].get("annotations", {}).get(EXTERNAL_NAME):
                 addresses[external] = address
@@ -198,7 +200,7 @@ class Kubelet:
             **{f"metadata.labels['{key}']": value for key, value in pod["metadata"]["labels"].items()},
             "spec.nodeName": pod["spec"]["nodeName"],
             "status.podIP": address,
-            "status.hostIP": HOST_ADDRESS,
+            "status.hostIP": self._network.host_address,
         }
         variables: dict[str, str] = {}
         for variable in pod["spec"]["containers"][0]["env"]:

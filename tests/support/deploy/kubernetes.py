@@ -134,7 +134,7 @@ class ControlPlane:
             "--service-account-issuer=https://localhost",
             f"--service-account-key-file={directory}/server.crt",
             f"--service-account-signing-key-file={directory}/server.key",
-            "--service-cluster-ip-range=10.96.0.0/24",
+            "--service-cluster-ip-range=10.96.0.0/24,fd00:96::/112",
         )
 
         def is_ready() -> bool:

@@ -32,6 +32,35 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{ include "moldau.name" . }}-nodes.{{ .Release.Namespace }}.svc
 {{- end }}
 
+{{- /* Not empty if the pods listen on IPv6 too. */}}
+{{- define "moldau.ipv6" -}}
+{{- if has "IPv6" (.Values.ipFamilies | default list) }}true{{ end }}
+{{- end }}
+
+{{- /* The host of a listener on all addresses. [::] also accepts IPv4. */}}
+{{- define "moldau.anyHost" -}}
+{{ include "moldau.ipv6" . | empty | ternary "0.0.0.0" "[::]" }}
+{{- end }}
+
+{{- /* The variable with a worker pod's address, as it is written before a port. */}}
+{{- define "moldau.podHost" -}}
+{{ include "moldau.ipv6" . | empty | ternary "POD_IP" "POD_HOST" }}
+{{- end }}
+
+{{- /* A shell command that copies an address to another variable, in brackets if it is an IPv6 address. The cluster
+chooses the family of a pod's or machine's first address, so only the pod can tell. */}}
+{{- define "moldau.bracket" -}}
+case ${{ .from }} in *:*) export {{ .to }}="[${{ .from }}]" ;; *) export {{ .to }}="${{ .from }}" ;; esac
+{{- end }}
+
+{{- /* The first lines of a Service's spec. Without them, it has only the cluster's first family. */}}
+{{- define "moldau.ipFamilies" -}}
+{{- with .Values.ipFamilies }}
+  ipFamilyPolicy: {{ eq (len .) 1 | ternary "SingleStack" "RequireDualStack" }}
+  ipFamilies: {{ toJson . }}
+{{- end }}
+{{- end }}
+
 {{- /* Not empty if the registry serves https: the console sends passwords only over https. */}}
 {{- define "moldau.registryHttps" -}}
 {{- if and .Values.registry.enabled .Values.registry.https .Values.tls.enabled .Values.sasl.enabled }}true{{ end }}
@@ -60,11 +89,14 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{ empty .tlsSecretName | ternary "http" "https" }}://{{ .host }}{{ .path | trimSuffix "/" }}
 {{- end }}
 
-{{- /* `https`: the process behind it serves https. */}}
+{{- /* `https`: the process behind it serves https. `sticky`: a cookie keeps each browser on one pod. */}}
 {{- define "moldau.ingress" -}}
 {{- $annotations := .ingress.annotations | default dict }}
 {{- if .https }}
 {{- $annotations = merge (dict) $annotations (dict "nginx.ingress.kubernetes.io/backend-protocol" "HTTPS") }}
+{{- end }}
+{{- if .sticky }}
+{{- $annotations = merge (dict) $annotations (dict "nginx.ingress.kubernetes.io/affinity" "cookie" "nginx.ingress.kubernetes.io/affinity-mode" "persistent") }}
 {{- end }}
 {{- $name := printf "%s-%s" (include "moldau.name" .root) .component }}
 apiVersion: networking.k8s.io/v1
@@ -95,6 +127,30 @@ spec:
 
 {{- define "moldau.protocol" -}}
 {{ .Values.sasl.enabled | ternary "SASL_" "" }}{{ .Values.tls.enabled | ternary "SSL" "PLAINTEXT" }}
+{{- end }}
+
+{{- /* Rejects an upgrade that changes the protocol between nodes. Its first new pod could reach no other node, so it would
+never become ready, and the update would wait for ever. */}}
+{{- define "moldau.checkProtocol" -}}
+{{- $name := include "moldau.name" . }}
+{{- $new := include "moldau.protocol" . }}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $old := "" }}
+{{- range $container := dig "spec" "template" "spec" "containers" list $live }}
+{{- range $container.env }}
+{{- if and (eq $container.name "moldau") (eq .name "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP") (not $old) }}
+{{- $old = splitList "," .value | first | trimPrefix "CLIENTS:" }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- $running := dig "spec" "replicas" 0 $live | int }}
+{{- if and $old (ne $old $new) (gt $running 0) (gt (max $running .Values.replicas) 1) (ne (toString .Values.changeProtocolTo) $new) }}
+{{- fail (printf "this upgrade changes tls.enabled or sasl.enabled, and so the nodes' protocol from %s to %s. Old and new nodes cannot talk to each other, so a rolling update would never finish. To accept a short outage, upgrade with --set changeProtocolTo=%s and without --wait, and then restart all nodes together: %s" $old $new $new (include "moldau.restartNodes" .)) }}
+{{- end }}
+{{- end }}
+
+{{- define "moldau.restartNodes" -}}
+kubectl -n {{ .Release.Namespace }} delete pod -l app.kubernetes.io/instance={{ .Release.Name }},app.kubernetes.io/component=node
 {{- end }}
 
 {{- /* A shell command that writes the administrator's client settings. */}}
@@ -145,6 +201,7 @@ securityContext:
 {{- if and .Values.sasl.enabled (not .Values.sasl.secretName) }}
 {{- fail (printf "sasl.enabled needs sasl.secretName: a secret with the key `%s`" .Values.sasl.secretKey) }}
 {{- end }}
+{{- include "moldau.checkProtocol" . }}
 {{- end }}
 
 {{- /* The pod of one of Moldau's other processes. `open`: others reach it; `login`: it has a login of its own;
@@ -208,6 +265,9 @@ spec:
           {{- end }}
           {{- if and $root.Values.sasl.enabled .loginSecretName }}
           printf '%s\n' sasl.mechanism=SCRAM-SHA-512 "sasl.username=$LOGIN_USER" "sasl.password=$LOGIN_PASSWORD" >>/tmp/client.properties
+          {{- end }}
+          {{- if include "moldau.ipv6" $root }}
+          {{ include "moldau.bracket" (dict "from" "POD_IP" "to" "POD_HOST") }}
           {{- end }}
           {{- with .directory }}
           cd {{ . }}

@@ -21,10 +21,10 @@ metadata:
 data:
   # Whoever reaches the REST API can read files as the worker: it is for this namespace's own tools.
   worker.properties: |
-    listeners=http://0.0.0.0:8083
+    listeners=http://{{ include "moldau.anyHost" . }}:8083
     moldau.rest.names={{ $name }},{{ $name }}.{{ .Release.Namespace }},{{ $name }}.{{ .Release.Namespace }}.svc
     {{- if $isCluster }}
-    rest.advertised.host.name=${env:POD_IP}
+    rest.advertised.host.name=${env:{{ include "moldau.podHost" . }}}
     config.storage.topic={{ $name }}-configs
     status.storage.topic={{ $name }}-status
     {{- end }}
@@ -53,6 +53,7 @@ metadata:
   name: {{ $name }}
   labels: {{- include "moldau.labels" . | nindent 4 }}
 spec:
+  {{- include "moldau.ipFamilies" $ }}
   selector:
     {{- include "moldau.selector" . | nindent 4 }}
     app.kubernetes.io/component: connect

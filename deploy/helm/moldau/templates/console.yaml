@@ -1,7 +1,13 @@
 {{- if .Values.console.enabled }}
 {{- $name := include "moldau.name" . }}
 {{- $open := .Values.sasl.enabled }}
-{{- $command := printf "console --listen %s:8080" ($open | ternary "0.0.0.0" "127.0.0.1") }}
+{{- $command := printf "console --listen %s:8080" ($open | ternary (include "moldau.anyHost" .) "127.0.0.1") }}
+{{- /* Sessions live in one process. An Ingress controller connects to the pods itself, so it needs its own affinity. */}}
+{{- $sticky := and .Values.console.ingress.host (gt (int .Values.console.replicas) 1) }}
+{{- $annotations := .Values.console.serviceAnnotations | default dict }}
+{{- if $sticky }}
+{{- $annotations = merge (dict) $annotations (dict "traefik.ingress.kubernetes.io/service.sticky.cookie" "true" "traefik.ingress.kubernetes.io/service.sticky.cookie.httponly" "true") }}
+{{- end }}
 {{- $url := .Values.console.url }}
 {{- if .Values.console.ingress.host }}{{ $url = $url | default (include "moldau.url" .Values.console.ingress) }}{{ end }}
 {{- if $open }}{{ $url = $url | default (printf "http://%s-console:8080" $name) }}{{ end }}
@@ -38,8 +44,11 @@ kind: Service
 metadata:
   name: {{ $name }}-console
   labels: {{- include "moldau.labels" . | nindent 4 }}
+  {{- with $annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
-  # Sessions live in one process.
+  {{- include "moldau.ipFamilies" $ }}
   sessionAffinity: ClientIP
   selector:
     {{- include "moldau.selector" . | nindent 4 }}
@@ -49,6 +58,6 @@ spec:
 {{- end }}
 {{- if .Values.console.ingress.host }}
 ---
-{{ include "moldau.ingress" (dict "root" . "component" "console" "ingress" .Values.console.ingress) }}
+{{ include "moldau.ingress" (dict "root" . "component" "console" "ingress" .Values.console.ingress "sticky" $sticky) }}
 {{- end }}
 {{- end }}

@@ -8,6 +8,7 @@ metadata:
   name: {{ $podNames }}
   labels: {{- include "moldau.labels" . | nindent 4 }}
 spec:
+  {{- include "moldau.ipFamilies" $ }}
   clusterIP: None
   # A pod serves its first partitions while it still restores the others.
   publishNotReadyAddresses: true
@@ -41,7 +42,7 @@ spec:
 {{- end }}
 {{- $_ := set $settings $setting $value }}
 {{- end }}
-{{- $words := list $program.app "--http=0.0.0.0:8084" "-X" "state.dir=/var/lib/moldau-streams" }}
+{{- $words := list $program.app (printf "--http=%s:8084" (include "moldau.anyHost" $)) "-X" "state.dir=/var/lib/moldau-streams" }}
 {{- range $setting, $value := $settings }}
 {{- $words = concat $words (list "-X" (printf "%s=%s" $setting (include "moldau.text" $value))) }}
 {{- end }}
@@ -52,7 +53,7 @@ spec:
 {{- $volumes := $program.extraVolumes | default list }}
 {{- $mounts := prepend ($program.extraVolumeMounts | default list) (dict "name" "state" "mountPath" "/var/lib/moldau-streams") }}
 {{- /* Prefer the pod's address, because DNS caches keep the address of a replaced pod. A certificate needs a name. */}}
-{{- $host := "$POD_IP" }}
+{{- $host := print "$" (include "moldau.podHost" $) }}
 {{- if $certificate }}
 {{- $host = printf "$POD_NAME.%s.%s.svc" $podNames $.Release.Namespace }}
 {{- $words = append $words "--certificate=/etc/moldau/https" }}
@@ -107,6 +108,7 @@ metadata:
   name: {{ $name }}
   labels: {{- include "moldau.labels" $ | nindent 4 }}
 spec:
+  {{- include "moldau.ipFamilies" $ }}
   selector: {{- toYaml $selector | nindent 4 }}
   ports:
     - {name: {{ $scheme }}, port: 8084, targetPort: http}

@@ -1,10 +1,11 @@
 {{- if .Values.registry.enabled }}
 {{- $name := printf "%s-registry" (include "moldau.name" .) }}
-{{- $command := printf "registry --listener 0.0.0.0:8081 --advertise \"http://$POD_IP:8081\" --name %s --name %s.%s" $name $name .Release.Namespace }}
+{{- $any := include "moldau.anyHost" . }}
+{{- $command := printf "registry --listener %s:8081 --advertise \"http://$%s:8081\" --name %s --name %s.%s" $any (include "moldau.podHost" .) $name $name .Release.Namespace }}
 {{- with .Values.registry.ingress.host }}{{ $command = printf "%s --name %s" $command . }}{{ end }}
 {{- $https := include "moldau.registryHttps" . }}
 {{- if $https }}
-{{- $command = printf "registry --listener 0.0.0.0:8081 --advertise \"https://$POD_NAME.%s:8081\" --certificate /etc/moldau/tls" (include "moldau.registryDomain" .) }}
+{{- $command = printf "registry --listener %s:8081 --advertise \"https://$POD_NAME.%s:8081\" --certificate /etc/moldau/tls" $any (include "moldau.registryDomain" .) }}
 # Registries forward writes to their leader. A certificate cannot contain the addresses of pods, so each pod has a
 # name: by this Service, and a StatefulSet.
 apiVersion: v1
@@ -13,6 +14,7 @@ metadata:
   name: {{ include "moldau.name" . }}-registries
   labels: {{- include "moldau.labels" . | nindent 4 }}
 spec:
+  {{- include "moldau.ipFamilies" $ }}
   clusterIP: None
   # A registry may lead before its probe has seen it.
   publishNotReadyAddresses: true
@@ -46,6 +48,7 @@ metadata:
   name: {{ $name }}
   labels: {{- include "moldau.labels" . | nindent 4 }}
 spec:
+  {{- include "moldau.ipFamilies" $ }}
   selector:
     {{- include "moldau.selector" . | nindent 4 }}
     app.kubernetes.io/component: registry

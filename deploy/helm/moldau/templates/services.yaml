@@ -6,6 +6,7 @@ metadata:
   name: {{ include "moldau.name" . }}
   labels: {{- include "moldau.labels" . | nindent 4 }}
 spec:
+  {{- include "moldau.ipFamilies" $ }}
   selector:
     {{- include "moldau.selector" . | nindent 4 }}
     app.kubernetes.io/component: node
@@ -19,6 +20,7 @@ metadata:
   name: {{ include "moldau.name" . }}-nodes
   labels: {{- include "moldau.labels" . | nindent 4 }}
 spec:
+  {{- include "moldau.ipFamilies" $ }}
   clusterIP: None
   publishNotReadyAddresses: true
   selector:
@@ -41,6 +43,7 @@ metadata:
   annotations: {{- toYaml . | replace "{id}" (toString $id) | nindent 4 }}
   {{- end }}
 spec:
+  {{- include "moldau.ipFamilies" $ }}
   type: {{ $.Values.external.type }}
   externalTrafficPolicy: Local
   # A lagging node still leads partitions.

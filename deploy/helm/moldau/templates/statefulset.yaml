@@ -1,10 +1,15 @@
 {{- $name := include "moldau.name" . }}
 {{- $protocol := include "moldau.protocol" . }}
 {{- $jaas := "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"admin\" password=\"$(ADMIN_PASSWORD)\" user_admin=\"$(ADMIN_PASSWORD)\";" }}
+{{- $any := include "moldau.anyHost" . }}
 {{- $copies := min 3 .Values.replicas }}
 {{- $config := merge (deepCopy .Values.config) (dict "default.replication.factor" $copies "min.insync.replicas" (max 1 (sub $copies 1))) }}
 {{- if not (hasKey $config "moldau.balancer.enable") }}
 {{- with include "moldau.balancer" . }}{{ $_ := set $config "moldau.balancer.enable" . }}{{ end }}
+{{- end }}
+{{- if and (include "moldau.ipv6" .) (not (hasKey $config "moldau.metrics.listener")) }}
+{{- /* Without a host, the probes' listener accepts both families. */}}
+{{- $_ := set $config "moldau.metrics.listener" ":9644" }}
 {{- end }}
 {{- $annotations := deepCopy .Values.podAnnotations }}
 {{- if not .Values.metrics.podMonitor }}
@@ -82,11 +87,14 @@ spec:
           args:
             - |
               if [ "$KAFKA_NODE_ID" -ge {{ .Values.controllers }} ]; then
-                export KAFKA_PROCESS_ROLES=broker KAFKA_LISTENERS=CLIENTS://0.0.0.0:9092 MOLDAU_AUTO_FORMAT_ENABLE=true
+                export KAFKA_PROCESS_ROLES=broker KAFKA_LISTENERS=CLIENTS://{{ $any }}:9092 MOLDAU_AUTO_FORMAT_ENABLE=true
               fi
               {{- if .Values.external.enabled }}
               {{- $host := .Values.external.host | default "{host}" | replace "{id}" "$KAFKA_NODE_ID" | replace "{host}" "$HOST_IP" }}
-              export KAFKA_LISTENERS="$KAFKA_LISTENERS,EXTERNAL://0.0.0.0:9094"
+              {{- if include "moldau.ipv6" . }}
+              {{ include "moldau.bracket" (dict "from" "HOST_IP" "to" "HOST_IP") }}
+              {{- end }}
+              export KAFKA_LISTENERS="$KAFKA_LISTENERS,EXTERNAL://{{ $any }}:9094"
               export KAFKA_ADVERTISED_LISTENERS="$KAFKA_ADVERTISED_LISTENERS,EXTERNAL://{{ $host }}:
               {{- if eq .Values.external.type "NodePort" }}$(({{ .Values.external.port }} + KAFKA_NODE_ID)){{ else }}{{ .Values.external.port }}{{ end }}"
               {{- end }}
@@ -122,7 +130,7 @@ spec:
             - name: KAFKA_INTER_BROKER_LISTENER_NAME
               value: CLIENTS
             - name: KAFKA_LISTENERS
-              value: CLIENTS://0.0.0.0:9092,CONTROLLER://0.0.0.0:9093
+              value: CLIENTS://{{ $any }}:9092,CONTROLLER://{{ $any }}:9093
             - name: KAFKA_ADVERTISED_LISTENERS
               value: CLIENTS://$(POD_NAME).{{ include "moldau.domain" . }}:9092
             - name: KAFKA_LISTENER_SECURITY_PROTOCOL_MAP
