@@ -18,6 +18,7 @@ AWS_REGION = "sasl.aws.region"
 AWS_PROFILE = "sasl.aws.profile"
 AWS_ROLE = "sasl.aws.role.arn"
 AWS_SESSION = "sasl.aws.role.session.name"
+AWS_STS_REGION = "sasl.aws.sts.region"  # where the role is assumed; the default is the source's region
 _ENDPOINT = "sasl.oauthbearer.token.endpoint.url"
 LOGIN_KEYS = (
     "security.protocol",
@@ -40,6 +41,7 @@ LOGIN_KEYS = (
     AWS_PROFILE,
     AWS_ROLE,
     AWS_SESSION,
+    AWS_STS_REGION,
 )
 
 

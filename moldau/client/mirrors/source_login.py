@@ -18,6 +18,7 @@ from moldau.security.mirror_login import (
     AWS_REGION,
     AWS_ROLE,
     AWS_SESSION,
+    AWS_STS_REGION,
     EXTENSIONS,
     LOGIN_KEYS,
     parse_login,
@@ -28,7 +29,12 @@ from moldau.security.tls.client_settings import SYSTEM_CAS, load_context
 _CONNECTION_PREFIXES = ("bootstrap.", "security.", "sasl.", "ssl.", "https.")
 _QUOTED = re.compile(r"""(["']).*\1\s*""", re.DOTALL)
 _MSK_HOST = re.compile(r"\.kafka(?:-serverless)?\.([a-z0-9-]+)\.amazonaws\.com")
-_AWS_OPTIONS = {"awsProfileName": AWS_PROFILE, "awsRoleArn": AWS_ROLE, "awsRoleSessionName": AWS_SESSION}
+_AWS_OPTIONS = {
+    "awsProfileName": AWS_PROFILE,
+    "awsRoleArn": AWS_ROLE,
+    "awsRoleSessionName": AWS_SESSION,
+    "awsStsRegion": AWS_STS_REGION,
+}
 _UNSUPPORTED = {
     "ssl.keystore.location": "convert the key store with `openssl pkcs12 -nodes`, and set ssl.keystore.type=PEM",
     "ssl.crl.location": "remove the setting to connect without a revocation list",

@@ -10,7 +10,7 @@ from moldau.core.base.errors import ConfigError
 from moldau.core.base.extras import install_command
 from moldau.core.config.cluster_config import MIRROR_AWS
 from moldau.security.errors import LoginFailed
-from moldau.security.mirror_login import AWS_MSK_IAM, AWS_PROFILE, AWS_REGION, AWS_ROLE, AWS_SESSION
+from moldau.security.mirror_login import AWS_MSK_IAM, AWS_PROFILE, AWS_REGION, AWS_ROLE, AWS_SESSION, AWS_STS_REGION
 
 _LIBRARY = "aws_msk_iam_sasl_signer"
 
@@ -48,7 +48,8 @@ def msk_token(login: Mapping[str, str]) -> str:
 
 def _assume_role(login: Mapping[str, str]) -> object:
     """Return a provider of the role's credentials. The signer's own way fails on a node without a default region."""
-    service = import_module("boto3").Session(region_name=login[AWS_REGION]).client("sts")
+    region = login.get(AWS_STS_REGION) or login[AWS_REGION]
+    service = import_module("boto3").Session(region_name=region).client("sts")
     session = login.get(AWS_SESSION, "moldau-mirror")
     keys = service.assume_role(RoleArn=login[AWS_ROLE], RoleSessionName=session)["Credentials"]
     variables = {

@@ -38,13 +38,14 @@ ROLE = 'awsRoleArn="arn:aws:iam::000000000000:role/mirror"'
 
 
 class TokenService(BaseHTTPRequestHandler):
-    """Answers AssumeRole."""
+    """Answers AssumeRole. The role's access key ends with the region for which the request was signed."""
 
     def do_POST(self):
         self.rfile.read(int(self.headers["Content-Length"]))
         self.send_response(200)
         self.end_headers()
-        keys = f"<AccessKeyId>ROLE</AccessKeyId><SecretAccessKey>{SECRET}</SecretAccessKey>"
+        region = self.headers["Authorization"].split("/")[2]
+        keys = f"<AccessKeyId>ROLE-{region}</AccessKeyId><SecretAccessKey>{SECRET}</SecretAccessKey>"
         result = f"<Credentials>{keys}<SessionToken>dummy</SessionToken></Credentials>"
         self.wfile.write(f"<Response><AssumeRoleResult>{result}</AssumeRoleResult></Response>".encode())
 
@@ -97,7 +98,15 @@ def settings_of(tmp_path):
     return convert
 
 
-@pytest.mark.parametrize(("options", "signer"), [("", "NODE"), ('awsProfileName="team"', "PROFILE"), (ROLE, "ROLE")])
+@pytest.mark.parametrize(
+    ("options", "signer"),
+    [
+        ("", "NODE"),
+        ('awsProfileName="team"', "PROFILE"),
+        (ROLE, f"ROLE-{REGION}"),
+        (f'{ROLE} awsStsRegion="eu-central-1"', "ROLE-eu-central-1"),
+    ],
+)
 def test_javas_options_choose_the_credentials(settings_of, options, signer):
     assert signer_of(msk_token(json.loads(settings_of(f"{IN_REGION}{JAAS}{options};")["login"]))) == signer
 
