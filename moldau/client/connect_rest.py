@@ -16,7 +16,7 @@ import msgspec
 
 from moldau.client.groups.lag import SINK_GROUP_PREFIX
 from moldau.client.net.credentials import credentials, is_withheld
-from moldau.client.net.http_client import authorization_header, cluster_cas, parse_base_url, trusting
+from moldau.client.net.http_client import authorization_header, parse_base_url, service_cas, trusting
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.core.net.http_client import HttpClient, HttpFailure
 
@@ -125,7 +125,7 @@ class WorkerClient:
         self.url = base.url
         self.port = base.port
         self._path = base.path
-        tls = trusting(**cluster_cas(settings)) if base.is_https else None
+        tls = trusting(service_cas(settings)) if base.is_https else None
         self._http = HttpClient(base.host, base.port, tls, timeout_s=timeout_s, response_max=RESPONSE_MAX)
         self._base = base
         self._credentials = partial(credentials, url, settings)

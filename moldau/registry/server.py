@@ -16,7 +16,7 @@ from moldau.client.config import Connection
 from moldau.client.diagnostics import authorization_errors
 from moldau.client.diagnostics.permission_check import RequiredAcl, require_permissions
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.client.net.http_client import cluster_cas
+from moldau.client.net.http_client import service_cas
 from moldau.core.base.errors import ConfigError
 from moldau.registry.leader.election import LeaderElection
 from moldau.registry.rest.auth import CLIENT_ID, allow_all
@@ -87,7 +87,7 @@ class RegistryServer:
             self.leadership,
             log_in if self.asks_for_login else allow_all,
             cluster_id,
-            cas=cluster_cas(connection.settings),
+            cas=service_cas(connection.settings),
             tenants=TenantDirectory(connection) if self.asks_for_login else None,
             tenant_limits=settings.tenant_limits,
         )

@@ -15,9 +15,11 @@ from urllib.parse import quote, urlencode
 import msgspec
 
 from moldau.client.net.credentials import credentials
-from moldau.client.net.http_client import add_trust, authorization_header, cluster_cas, parse_base_url, trusting
+from moldau.client.net.http_client import authorization_header, parse_base_url, service_cas, trusting
+from moldau.client.net.tls_files import with_current_pem
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.core.net.http_client import HttpClient, HttpFailure, HttpResponse
+from moldau.security.tls.trust import add_cas
 
 logger = logging.getLogger("moldau.registry")
 
@@ -85,7 +87,8 @@ class RegistryClient:
     request may raise RegistryUnreachable or RegistryRejected.
 
     The CAs in `ca_file` and in the text `ca_pem` are trusted in addition to the system's, because the registry may not
-    use the cluster's CA. `tls` replaces the default context. If `token` is a function, it is called for each request.
+    use the cluster's CA. `cas` names them by their client settings instead, such as `https.ca.location`. `tls` replaces
+    the default context. If `token` is a function, it is called for each request.
     """
 
     def __init__(
@@ -97,6 +100,7 @@ class RegistryClient:
         token: str | Callable[[], str] = "",
         ca_file: str | None = None,
         ca_pem: str | None = None,
+        cas: Mapping[str, str] | None = None,
         tls: ssl.SSLContext | None = None,
         timeout_s: float = 10.0,
         connect_timeout_s: float | None = None,
@@ -104,9 +108,10 @@ class RegistryClient:
         base = parse_base_url(url, "the registry's address")
         self.url = base.url
         self._path = base.path
+        cas = {"ssl.ca.location": ca_file or "", "ssl.ca.pem": ca_pem or "", **(cas or {})}
         if base.is_https and tls is not None:
-            add_trust(tls, ca_file, ca_pem)
-        tls = (tls or trusting(ca_file, ca_pem)) if base.is_https else None
+            add_cas(tls, with_current_pem(cas))
+        tls = (tls or trusting(cas)) if base.is_https else None
         self._http = HttpClient(
             base.host,
             base.port,
@@ -367,4 +372,4 @@ def registry_client(url: str, settings: Mapping[str, str], timeout_s: float = 5.
     login: dict[str, Any] = dict(credentials(url, settings))
     if "token" in login:  # the token may be refreshed while the client lives
         login["token"] = lambda: credentials(url, settings)["token"]
-    return RegistryClient(url, **login, **cluster_cas(settings), timeout_s=timeout_s)
+    return RegistryClient(url, **login, cas=service_cas(settings), timeout_s=timeout_s)

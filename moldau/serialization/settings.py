@@ -7,7 +7,8 @@ The Kafka client's SASL login is a secret, so it is sent to the registry in only
 - The address comes from `MOLDAU_REGISTRY`, and uses HTTPS or is a loopback address.
 - The credentials source is `SASL_INHERIT` or `SASL_OAUTHBEARER_INHERIT`. Any address then gets the login.
 
-The Kafka client's CAs are trusted for any registry, unless `schema.registry.ssl.ca.location` is set.
+A registry and its token endpoint are verified with the same CAs: the system's, `https.ca.*` of the Kafka client, and
+`schema.registry.ssl.ca.location` or else the Kafka client's `ssl.ca.*`.
 """
 
 from __future__ import annotations
@@ -21,14 +22,15 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Self
 
 from moldau.client.net.credentials import checked_token, takes_login
-from moldau.client.net.http_client import cluster_cas, load_trust, parse_base_url, trust_files
-from moldau.client.net.tls_files import CA_SETTINGS
+from moldau.client.net.http_client import current_cas, parse_base_url, service_cas
+from moldau.client.net.tls_files import CA_SETTINGS, tls_files
 from moldau.client.net.token_tenant import with_tenant_of
 from moldau.core.base import options
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import INT_MAX, option
 from moldau.core.net import access_token
 from moldau.security.tls.reloading import ReloadingContext
+from moldau.security.tls.trust import https_cas, https_context
 from moldau.serialization.registry_client import RegistryClient
 
 REGISTRY_VARIABLE: Final = "MOLDAU_REGISTRY"
@@ -38,6 +40,7 @@ TOPIC_RECORD = "TopicRecordNameStrategy"
 
 _OWN_PREFIX: Final = "schema.registry."  # Confluent's clients accept their settings with or without this prefix
 _SSL: Final = "schema.registry.ssl."
+_CA: Final = f"{_SSL}ca.location"
 _STRATEGY_PACKAGE: Final = "io.confluent.kafka.serializers.subject."
 # Prefixes of Confluent's other serializer settings. Recognizing them lets the error say that such a setting is
 # unsupported.
@@ -88,7 +91,9 @@ class SerializerSettings:
     client_id: str = option("bearer.auth.client.id", "", doc="The client id at the token endpoint.")
     client_secret: str = option("bearer.auth.client.secret", "", secret=True, doc="The secret of that client.")
     scope: str = option("bearer.auth.scope", "", doc="The scope of the token.")
-    ca_file: str = option(f"{_SSL}ca.location", "", doc="A PEM file of CAs to trust in addition to the system's.")
+    ca_file: str = option(
+        _CA, "", doc="A PEM file of CAs to trust for the registry and its token endpoint, in addition to the system's."
+    )
     certificate_file: str = option(f"{_SSL}certificate.location", "", doc="A PEM file with the client certificate.")
     key_file: str = option(f"{_SSL}key.location", "", doc="The private key, unless it is in the certificate's file.")
     key_password: str = option(f"{_SSL}key.password", "", secret=True, doc="The password of the private key.")
@@ -168,9 +173,8 @@ class SerializerSettings:
     ) -> Self:
         """Parse and validate serializer settings. Raise ConfigError if they are invalid or lack a registry address.
 
-        `client_settings` are the Kafka client's settings, with librdkafka's names. The client's CAs are used for the
-        registry too, unless `schema.registry.ssl.ca.location` is set. The client's login is used only if the registry's
-        address comes from MOLDAU_REGISTRY, or if the credentials source is SASL_INHERIT or SASL_OAUTHBEARER_INHERIT.
+        `client_settings` are the Kafka client's settings, with librdkafka's names. The module's docstring says when
+        the client's CAs and its login are used for the registry too.
         """
         texts = dict(_renamed(key, _text(value)) for key, value in given.items() if value is not None)
         for key in _STORE_TYPES:
@@ -257,14 +261,13 @@ class SerializerSettings:
             user, _, password = self.user_info.partition(":")
             return {"user": user, "password": password}
         if self.token_source == "OAUTHBEARER":
-            return _token_login(
-                {
-                    access_token.ENDPOINT: self.issuer_url,
-                    access_token.CLIENT_ID: self.client_id,
-                    access_token.CLIENT_SECRET: self.client_secret,
-                    access_token.SCOPE: self.scope,
-                }
-            )
+            client = {
+                access_token.ENDPOINT: self.issuer_url,
+                access_token.CLIENT_ID: self.client_id,
+                access_token.CLIENT_SECRET: self.client_secret,
+                access_token.SCOPE: self.scope,
+            }
+            return {"token": lambda: access_token.access_token(client, current_cas(self._cas)).text}
         # If the user explicitly asked to inherit the login, send it to any address. Otherwise send it only over HTTPS
         # or to a loopback address.
         return _sasl_login(self.inherited) if self._asks_to_inherit or takes_login(url) else {}
@@ -273,26 +276,26 @@ class SerializerSettings:
     def _asks_to_inherit(self) -> bool:
         return self.credentials_source == "SASL_INHERIT" or self.token_source == "SASL_OAUTHBEARER_INHERIT"
 
+    @property
+    def _cas(self) -> dict[str, str]:
+        """The settings that name the CAs of the registry and of its token endpoint."""
+        return {_CA: self.ca_file, **https_cas(self.inherited)} if self.ca_file else service_cas(self.inherited)
+
     def _tls(self) -> ssl.SSLContext:
         """Create the TLS context for the registry. It is reloaded when its files change."""
-        cas = cluster_cas({} if self.ca_file else self.inherited)
         own = filter(None, (self.ca_file, self.certificate_file, self.key_file))
-        paths = [*trust_files(**cas), *own]
-        return ReloadingContext(paths, lambda: self._with_own_files(load_trust(**cas)))
+        return ReloadingContext([*tls_files(self._cas), *own], self._load_tls)
 
-    def _with_own_files(self, context: ssl.SSLContext) -> ssl.SSLContext:
-        """Load the CA file and client certificate that are configured for the registry into a TLS context."""
-        path = self.ca_file
-        try:
-            if path:
-                context.load_verify_locations(path)
-            if path := self.certificate_file:
+    def _load_tls(self) -> ssl.SSLContext:
+        """Load the CAs and the client certificate into a new TLS context."""
+        context = https_context(current_cas(self._cas))
+        if path := self.certificate_file:
+            try:
                 context.load_cert_chain(path, self.key_file or None, lambda: self.key_password)
-        except OSError as error:
-            reason = (
-                "not a PEM file, or the wrong key or password" if isinstance(error, ssl.SSLError) else error.strerror
-            )
-            raise ConfigError(f"cannot load {path} for the schema registry: {reason}") from None
+            except OSError as error:
+                is_invalid = isinstance(error, ssl.SSLError)
+                reason = "not a PEM file, or the wrong key or password" if is_invalid else error.strerror
+                raise ConfigError(f"cannot load {path} for the schema registry: {reason}") from None
         return context
 
 
@@ -304,12 +307,8 @@ def is_serializer_setting(key: str) -> bool:
 def _sasl_login(settings: Mapping[str, str]) -> dict[str, Any]:
     """Convert a Kafka client's SASL login to arguments for RegistryClient."""
     if "OAUTHBEARER" in (settings.get("sasl.mechanism"), settings.get("sasl.mechanisms")):
-        return _token_login(settings) if access_token.supports_token_settings(settings) else {}
+        return {"token": lambda: checked_token(settings)} if access_token.supports_token_settings(settings) else {}
     return {"user": settings.get("sasl.username", ""), "password": settings.get("sasl.password", "")}
-
-
-def _token_login(settings: Mapping[str, str]) -> dict[str, Any]:
-    return {"token": lambda: checked_token(settings)}
 
 
 def _text(value: Any) -> str:
@@ -320,7 +319,7 @@ def _text(value: Any) -> str:
 
 # Maps Java's setting names to Moldau's. The files must be PEM; JKS and PKCS12 stores are not supported.
 _JAVA_NAMES: Final = {
-    f"{_SSL}truststore.location": f"{_SSL}ca.location",
+    f"{_SSL}truststore.location": _CA,
     f"{_SSL}keystore.location": f"{_SSL}certificate.location",
 }
 _STORE_TYPES: Final = (f"{_SSL}truststore.type", f"{_SSL}keystore.type")

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import ssl
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from moldau.client.net.http_client import load_trust, trust_files
+from moldau.client.net.http_client import current_cas
+from moldau.client.net.tls_files import tls_files
 from moldau.core.base.errors import ConfigError
 from moldau.security.tls.reloading import Reloading, ReloadingContext
+from moldau.security.tls.trust import https_context
 
 
-def peer_context(certificate: str, ca_file: str | None, ca_pem: str | None = None) -> ssl.SSLContext:
+def peer_context(certificate: str, cas: Mapping[str, str]) -> ssl.SSLContext:
     """Return a TLS client context for connecting to other instances of this server.
 
     It trusts the given CAs, the system's CAs, and the server's own certificate and CA. Raise ConfigError if the CAs
@@ -21,13 +24,13 @@ def peer_context(certificate: str, ca_file: str | None, ca_pem: str | None = Non
     own_files = (path / "tls.crt", path / "ca.crt", path) if certificate else ()
 
     def load() -> ssl.SSLContext:
-        context = load_trust(ca_file, ca_pem)
+        context = https_context(current_cas(cas))
         for file in own_files:
             with suppress(OSError):  # only some of these candidate files exist
                 context.load_verify_locations(file)
         return context
 
-    return ReloadingContext([*trust_files(ca_file, ca_pem), *map(str, own_files)], load)
+    return ReloadingContext([*tls_files(cas), *map(str, own_files)], load)
 
 
 class ReloadingCertificate:

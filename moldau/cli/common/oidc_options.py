@@ -12,6 +12,7 @@ from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.option_kinds import file_option, pairs_option, repeated_option
 from moldau.cli.common.options import F, option_group
 from moldau.client.oidc.model import OidcSettings, require_extra
+from moldau.security.tls.trust import https_cas
 
 if TYPE_CHECKING:
     from moldau.client.oidc.provider import IdentityProvider
@@ -37,12 +38,19 @@ def oidc_options(prefix: str) -> Callable[[F], F]:
             "parameters",
             help="A parameter of the authorization request, such as audience=kafka; may be repeated.",
         ),
-        file_option(f"{prefix}ca", "ca_file", help="The CA certificates of the provider.  [default: the system's]"),
+        file_option(
+            f"{prefix}ca",
+            "ca_file",
+            help="The CA certificates of the provider.  [default: the system's, and https.ca.location]",
+        ),
     )
 
 
-def oidc_settings(prefix: str, flags: Mapping[str, Any]) -> OidcSettings | None:
-    """Return the provider's settings, or None if no option names a provider. Raise CliError if they are incomplete."""
+def oidc_settings(prefix: str, flags: Mapping[str, Any], client: Mapping[str, str]) -> OidcSettings | None:
+    """Return the provider's settings, or None if no option names a provider. Raise CliError if they are incomplete.
+
+    `client` has the Kafka client's settings, which may name the provider's CAs too.
+    """
     if not any(flags[name] for name in ("issuer", "client_id", "scopes", "parameters", "ca_file")):
         return None
     if not (flags["issuer"] and flags["client_id"]):
@@ -54,6 +62,11 @@ def oidc_settings(prefix: str, flags: Mapping[str, Any]) -> OidcSettings | None:
         scopes=flags["scopes"],
         parameters=dict(flags["parameters"]),
         ca_file=os.path.abspath(flags["ca_file"]) if flags["ca_file"] else "",
+        # The path becomes absolute, because a saved login is refreshed in any folder.
+        https_cas={
+            name: os.path.abspath(value) if os.path.exists(value) else value
+            for name, value in https_cas(client).items()
+        },
     )
 
 

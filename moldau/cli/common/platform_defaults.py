@@ -151,12 +151,12 @@ def has_own_login(settings: Mapping[str, str]) -> bool:
 
 
 def without_login(client: Mapping[str, str], own: Mapping[str, str]) -> dict[str, str]:
-    """Reduce the platform's client settings to the security protocol and the certificate authority.
+    """Reduce the platform's client settings to the security protocol and the certificate authorities.
 
-    If the user's settings (`own`) name a certificate authority, keep only the protocol.
+    If the user's settings (`own`) name the authority of the brokers or of HTTPS services, leave out the platform's.
     """
-    has_own_ca = any(key.startswith("ssl.ca.") for key in own)
-    kept = ("security.protocol",) if has_own_ca else ("security.protocol", "ssl.ca.")
+    inherited_cas = [prefix for prefix in ("ssl.ca.", "https.ca.") if not any(key.startswith(prefix) for key in own)]
+    kept = ("security.protocol", *inherited_cas)
     return {key: value for key, value in client.items() if key.startswith(kept)}
 
 

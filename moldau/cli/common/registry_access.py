@@ -10,7 +10,7 @@ from typing import Any
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.platform_defaults import platform_use
 from moldau.cli.common.rest_options import RestLogin, login_hint, rest_target
-from moldau.client.net.http_client import cluster_cas
+from moldau.client.net.http_client import service_cas
 from moldau.client.oidc.saved_login import current_token
 from moldau.core.net.access_token import supports_token_settings
 from moldau.serialization.registry_client import RegistryClient, RegistryRejected, RegistryUnreachable
@@ -51,7 +51,7 @@ def client_of(login: RestLogin) -> RegistryClient:
         user=user,
         password=password,
         token=token,
-        **cluster_cas(settings),
+        cas=service_cas(settings),
         timeout_s=login.timeout_s,
     )
 

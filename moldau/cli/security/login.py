@@ -68,11 +68,12 @@ def login(connection: Connection, save_as: str | None, registry_url: str | None,
     name = save_as or (selected if is_repeated else DEFAULT_NAME)
     if name in known.named and not _is_login(known, name):
         raise CliError(f"profile {name} exists, and is not from `moldau login`", hint="choose a name with --save-as")
-    settings = oidc_settings("--", flags)
+    connection = platform_connection(connection)
+    settings = oidc_settings("--", flags, connection.settings)
     if settings is None and not is_repeated:
         raise CliError("give --issuer and --client-id, or select an earlier login with --profile", code=Exit.USAGE)
     provider = identity_provider(settings or _login_file(selected).read().provider)
-    target = LoginTarget(name, platform_connection(connection))
+    target = LoginTarget(name, connection)
     _check_listener(target)
     tokens = provider.log_in_device(lambda url, code: message(f"open {url} and confirm the code {code}"))
     accepted = accepted_connection(target, tokens.access_token)

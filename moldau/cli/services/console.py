@@ -114,7 +114,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
     public = urlsplit(url)
     if url and (public.scheme not in ("http", "https") or not public.netloc):
         raise CliError(f"--url {url} is not http://... or https://...", code=Exit.USAGE)
-    oidc = oidc_settings("--oidc-", flags)
+    oidc = oidc_settings("--oidc-", flags, connection.settings)
     options = ConsoleOptions(
         root=public.path.rstrip("/"),
         public=public.netloc,

@@ -24,7 +24,8 @@ from moldau.security.mirror_login import (
     parse_login,
 )
 from moldau.security.sasl.jaas import jaas_options
-from moldau.security.tls.client_settings import SYSTEM_CAS, load_context
+from moldau.security.tls.client_settings import load_context
+from moldau.security.tls.trust import SYSTEM_CAS
 
 _CONNECTION_PREFIXES = ("bootstrap.", "security.", "sasl.", "ssl.", "https.")
 _QUOTED = re.compile(r"""(["']).*\1\s*""", re.DOTALL)

@@ -2,28 +2,16 @@
 
 from __future__ import annotations
 
-import os
 import ssl
 from collections.abc import Mapping
-from typing import NamedTuple, TypedDict
+from typing import NamedTuple
 from urllib.parse import unquote, urlsplit
 
-from moldau.client.net.tls_files import tls_files, with_current_pem
+from moldau.client.net.tls_files import CA_SETTINGS, tls_files, with_current_pem
 from moldau.core.base.errors import ConfigError
 from moldau.core.net.http_client import basic_authorization
-from moldau.security.tls.client_settings import SYSTEM_CAS
 from moldau.security.tls.reloading import ReloadingContext
-from moldau.security.tls.trust import client_context
-
-
-class TrustedCas(TypedDict):
-    """The CAs to trust, as keyword arguments for `trusting` and the REST clients.
-
-    `ca_file` is a PEM file or a directory, and `ca_pem` is PEM text.
-    """
-
-    ca_file: str | None
-    ca_pem: str | None
+from moldau.security.tls.trust import WITH_SYSTEM_CAS, https_context
 
 
 class BaseUrl(NamedTuple):
@@ -77,45 +65,19 @@ def authorization_header(base: BaseUrl, user: str = "", password: str = "", toke
     return {"Authorization": value} if value else {}
 
 
-def trusting(ca_file: str | None, ca_pem: str | None = None) -> ssl.SSLContext:
-    """Return a TLS context that trusts these CAs and the system's, and reloads the files when they change.
+def service_cas(settings: Mapping[str, str]) -> dict[str, str]:
+    """Return the client settings that name CAs. The clients of a cluster's HTTP services trust all of them."""
+    return {name: settings[name] for name in CA_SETTINGS if settings.get(name)}
+
+
+def trusting(cas: Mapping[str, str]) -> ssl.SSLContext:
+    """Return a TLS context that trusts the result of `service_cas` and the system's CAs. It reloads changed files.
 
     Do not modify the context. Raise ConfigError if the CAs cannot be loaded.
     """
-    return ReloadingContext(trust_files(ca_file, ca_pem), lambda: load_trust(ca_file, ca_pem))
+    return ReloadingContext(tls_files(cas), lambda: https_context(current_cas(cas)))
 
 
-def load_trust(ca_file: str | None, ca_pem: str | None = None) -> ssl.SSLContext:
-    """Return a TLS context that trusts these CAs and the system's, or raise ConfigError.
-
-    The system's CAs are included because an HTTP service does not always use the cluster's CA.
-    """
-    context = client_context()
-    add_trust(context, ca_file, ca_pem)
-    return context
-
-
-def add_trust(context: ssl.SSLContext, ca_file: str | None, ca_pem: str | None) -> None:
-    """Add the CAs of a PEM file or directory, and of a PEM text, to a TLS context, or raise ConfigError."""
-    if ca_file and ca_file != SYSTEM_CAS:
-        try:
-            context.load_verify_locations(*((None, ca_file) if os.path.isdir(ca_file) else (ca_file, None)))
-        except OSError as error:
-            reason = "not a PEM file" if isinstance(error, ssl.SSLError) else error.strerror
-            raise ConfigError(f"ssl.ca.location: {ca_file}: {reason}") from None
-    if ca_pem:
-        text = with_current_pem({"ssl.ca.pem": ca_pem})["ssl.ca.pem"]
-        try:  # drop non-ASCII characters: PEM comments may have them, but Python rejects them
-            context.load_verify_locations(cadata=text.encode("ascii", "ignore").decode())
-        except (OSError, ValueError):
-            raise ConfigError("ssl.truststore.certificates (ssl.ca.pem) has no certificate in PEM form") from None
-
-
-def trust_files(ca_file: str | None, ca_pem: str | None = None) -> list[str]:
-    """Return the files of these CA certificates, so that the caller can watch the files for changes."""
-    return tls_files({"ssl.ca.location": ca_file or "", "ssl.ca.pem": ca_pem or ""})
-
-
-def cluster_cas(settings: Mapping[str, str]) -> TrustedCas:
-    """Return the CAs in a cluster's client settings, for clients of the cluster's HTTP services to trust."""
-    return {"ca_file": settings.get("ssl.ca.location"), "ca_pem": settings.get("ssl.ca.pem")}
+def current_cas(cas: Mapping[str, str]) -> dict[str, str]:
+    """Return `cas` with their current PEM texts, and with the system's CAs, because a service may have a public one."""
+    return WITH_SYSTEM_CAS | with_current_pem(cas)

@@ -9,16 +9,17 @@ import os
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from moldau.security.tls.client_settings import SYSTEM_CAS
 from moldau.security.tls.reloading import Reloading
+from moldau.security.tls.trust import HTTPS_CA_SETTINGS, SYSTEM_CAS
 
-CA_SETTINGS = ("ssl.ca.location", "ssl.ca.pem")
+CA_SETTINGS = ("ssl.ca.location", "ssl.ca.pem", *HTTPS_CA_SETTINGS)
 _PATH_SETTINGS = (
     "ssl.ca.location",
     "ssl.certificate.location",
     "ssl.key.location",
     "ssl.keystore.location",
     "ssl.crl.location",
+    "https.ca.location",
 )
 _PEM_SETTINGS = ("ssl.ca.pem", "ssl.certificate.pem", "ssl.key.pem")
 

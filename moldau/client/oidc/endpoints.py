@@ -9,15 +9,17 @@ from __future__ import annotations
 import ssl
 from collections.abc import Mapping
 from functools import cached_property
-from typing import TypeVar
+from typing import Any, TypeVar
 from urllib.parse import quote, urlsplit
 
 import msgspec
 from authlib.integrations.requests_client import OAuth2Session
+from requests.adapters import HTTPAdapter
 
 from moldau.client.errors import ProviderRejected, ProviderUnavailable
 from moldau.client.oidc.model import OidcSettings
 from moldau.core.base.errors import ConfigError
+from moldau.security.tls.trust import https_context
 
 T = TypeVar("T")
 
@@ -43,6 +45,20 @@ class ProviderMetadata(msgspec.Struct, frozen=True):
 class _ErrorResponse(msgspec.Struct):
     error: str
     error_description: str | None = None
+
+
+class _TlsAdapter(HTTPAdapter):
+    """Makes the package requests verify certificates with our TLS context, also through a proxy."""
+
+    def __init__(self, context: ssl.SSLContext) -> None:
+        self._context = context
+        super().__init__()
+
+    def init_poolmanager(self, *arguments: Any, **options: Any) -> None:
+        super().init_poolmanager(*arguments, ssl_context=self._context, **options)
+
+    def proxy_manager_for(self, proxy: str, **options: Any) -> Any:
+        return super().proxy_manager_for(proxy, ssl_context=self._context, **options)
 
 
 class Endpoints:
@@ -83,6 +99,8 @@ class Endpoints:
             credentials = [quote(text, safe="") for text in credentials]
         try:
             with OAuth2Session(*credentials) as session:
+                if urlsplit(url).scheme == "https":
+                    session.mount("https://", _TlsAdapter(https_context(self._settings.cas)))
                 response = session.request(
                     "POST" if form else "GET",
                     url,
@@ -92,8 +110,11 @@ class Endpoints:
                     withhold_token=True,
                     allow_redirects=False,
                     timeout=TIMEOUT_S,
+                    # The package adds these CAs to the context. True means its own list, for a system without any.
                     verify=self._settings.ca_file or ssl.get_default_verify_paths().cafile or True,
                 )
+        except ConfigError as error:
+            raise ProviderUnavailable(f"cannot verify the identity provider at {url}: {error}") from None
         except OSError as error:  # this includes all errors of the package requests
             raise ProviderUnavailable(f"cannot reach the identity provider at {url}: {_first_cause(error)}") from None
         body: bytes = response.content

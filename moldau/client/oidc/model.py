@@ -8,6 +8,7 @@ from importlib.util import find_spec
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.extras import install_command
+from moldau.security.tls.trust import WITH_SYSTEM_CAS
 
 _PACKAGES = ("authlib", "joserfc", "requests")
 
@@ -17,6 +18,8 @@ class OidcSettings:
     """A client that is registered at an identity provider.
 
     `scopes` are requested in addition to `openid` and `profile`. `parameters` are added to the authorization request.
+    Only the CAs in `ca_file` are trusted. Without it, the system's are, and those in `https_cas`, which has the Kafka
+    client's settings `https.ca.*`.
     """
 
     issuer: str
@@ -25,6 +28,12 @@ class OidcSettings:
     scopes: tuple[str, ...] = ()
     parameters: dict[str, str] = field(default_factory=dict)
     ca_file: str = ""
+    https_cas: dict[str, str] = field(default_factory=dict)
+
+    @property
+    def cas(self) -> dict[str, str]:
+        """The CAs that verify the provider's certificate, for `https_context`."""
+        return {"the provider's CA": self.ca_file} if self.ca_file else WITH_SYSTEM_CAS | self.https_cas
 
 
 @dataclass(frozen=True, slots=True)

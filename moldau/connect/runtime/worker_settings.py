@@ -76,7 +76,16 @@ _ONLY_IN_A_CLUSTER = frozenset(
 )
 _ONLY_ALONE = frozenset({"moldau.connectors.file"})
 _REPLICAS_DOC = "The replication factor when creating the topic. -1 means up to three."
-_CLIENT = ("sasl.", "security.", "ssl.", "bootstrap.servers", "client.id", "request.timeout.ms", "retry.backoff.ms")
+_CLIENT = (
+    "sasl.",
+    "security.",
+    "ssl.",
+    "https.ca.",
+    "bootstrap.servers",
+    "client.id",
+    "request.timeout.ms",
+    "retry.backoff.ms",
+)
 
 _PROVIDERS = {"file": "FileConfigProvider", "directory": "DirectoryConfigProvider", "env": "EnvVarConfigProvider"}
 

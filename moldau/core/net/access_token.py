@@ -19,16 +19,15 @@ from typing import NamedTuple
 from urllib.parse import unquote, urlencode, urlsplit
 
 from moldau.core.base.documents import load_document
+from moldau.core.base.errors import ConfigError
 from moldau.core.net.http_client import HttpClient, HttpFailure, basic_authorization
 from moldau.security.errors import LoginFailed
-from moldau.security.tls.trust import client_context
+from moldau.security.tls.trust import https_cas, https_context
 
 ENDPOINT = "sasl.oauthbearer.token.endpoint.url"
 CLIENT_ID, CLIENT_SECRET, SCOPE = (f"sasl.oauthbearer.{key}" for key in ("client.id", "client.secret", "scope"))
 _ALIASES = {key: key.replace(".client.", ".client.credentials.client.") for key in (CLIENT_ID, CLIENT_SECRET)}
 GRANT = "sasl.oauthbearer.grant.type"
-CA = "https.ca.location"
-CA_PEM = "https.ca.pem"
 
 TIMEOUT_S = 10.0
 BYTES_MAX = 1 << 20
@@ -69,10 +68,11 @@ def supports_token_settings(settings: Mapping[str, str]) -> bool:
     return bool(settings.get("sasl.password") or is_token_file(settings) or (settings.get(ENDPOINT) and by_secret))
 
 
-def access_token(settings: Mapping[str, str]) -> AccessToken:
+def access_token(settings: Mapping[str, str], cas: Mapping[str, str] | None = None) -> AccessToken:
     """Return an access token from the settings, a token file or the token endpoint.
 
-    `settings` use librdkafka's names. A failure raises LoginFailed, whose message contains no secret.
+    `settings` use librdkafka's names. `cas` replaces their `https.ca.*`, which name the CAs of the token endpoint.
+    A failure raises LoginFailed, whose message contains no secret.
     """
     fixed = settings.get("sasl.password")
     if fixed:
@@ -87,12 +87,14 @@ def access_token(settings: Mapping[str, str]) -> AccessToken:
             why = error.strerror if isinstance(error, OSError) else "not a text"
             raise LoginFailed(f"no access token in {path}: {why}") from None
         return AccessToken(text, expiry_of(text) or time.time() + LIFE_S)
-    cache_key = tuple(_setting_value(settings, key) for key in (ENDPOINT, CLIENT_ID, CLIENT_SECRET, SCOPE, CA, CA_PEM))
+    cas = cas or https_cas(settings)
+    client = (_setting_value(settings, key) for key in (ENDPOINT, CLIENT_ID, CLIENT_SECRET, SCOPE))
+    cache_key = (*client, *cas.values())
     with _guards.setdefault(cache_key, threading.Lock()):  # other threads wait for the same token
         token, due_s = _known.get(cache_key, (None, 0.0))
         if token is None or time.time() >= due_s:
             begun_s = time.time()
-            token = _request_token(settings)
+            token = _request_token(settings, cas)
             _known[cache_key] = token, begun_s + (token.ends_s - begun_s) * USED
         return token
 
@@ -102,10 +104,10 @@ def _setting_value(settings: Mapping[str, str], key: str) -> str:
     return settings.get(key) or settings.get(_ALIASES.get(key, key), "")
 
 
-def _request_token(settings: Mapping[str, str]) -> AccessToken:
+def _request_token(settings: Mapping[str, str], cas: Mapping[str, str]) -> AccessToken:
     """Request a new access token from the token endpoint. Raise LoginFailed if that fails."""
     url = settings[ENDPOINT]
-    status, body = _post(url, settings)
+    status, body = _post(url, settings, cas)
     try:
         answer = load_document(json.loads, body)
         if not isinstance(answer, dict):
@@ -123,7 +125,7 @@ def _request_token(settings: Mapping[str, str]) -> AccessToken:
     return AccessToken(text, ends_s or time.time() + LIFE_S)
 
 
-def _post(url: str, settings: Mapping[str, str]) -> tuple[int, bytes]:
+def _post(url: str, settings: Mapping[str, str], cas: Mapping[str, str]) -> tuple[int, bytes]:
     """Send the OAuth client credentials request to `url`, and return the HTTP status and body."""
     scope = settings.get(SCOPE)
     form = {"grant_type": "client_credentials", **({"scope": scope} if scope else {})}
@@ -136,13 +138,11 @@ def _post(url: str, settings: Mapping[str, str]) -> tuple[int, bytes]:
     }
     try:
         parts = urlsplit(url)
-        ca_file = settings.get(CA) or None
-        ca_text = settings.get(CA_PEM) or None
-        tls = client_context(ca_file, ca_text=ca_text) if parts.scheme == "https" else None
+        tls = https_context(cas) if parts.scheme == "https" else None
         client = HttpClient(parts.hostname or "", parts.port, tls, timeout_s=TIMEOUT_S, response_max=BYTES_MAX)
         target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
         return client.request("POST", target, urlencode(form).encode(), headers)[:2]
-    except (HttpFailure, OSError, ValueError) as error:
+    except (ConfigError, HttpFailure, OSError, ValueError) as error:
         raise LoginFailed(f"no access token from {url}: {getattr(error, 'strerror', '') or error}") from None
 
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import threading
+from collections.abc import Mapping
 
-from moldau.client.net.http_client import TrustedCas
 from moldau.registry.errors import FORWARDING_FAILED, RegistryError
 from moldau.serialization.registry_client import (
     RegistryClient,
@@ -25,8 +25,8 @@ _FAILED = "Forwarding to the leader failed"
 class LeaderForwarder:
     """Forwards requests to the leader, from any thread. `cas` holds the CAs that are trusted for HTTPS."""
 
-    def __init__(self, cas: TrustedCas | None = None) -> None:
-        self._cas = cas or TrustedCas(ca_file=None, ca_pem=None)
+    def __init__(self, cas: Mapping[str, str] | None = None) -> None:
+        self._cas = cas
         self._address = ""
         self._client: RegistryClient | None = None
         self._lock = threading.Lock()
@@ -67,6 +67,6 @@ class LeaderForwarder:
             if self._client is None or self._address != address:
                 if self._client is not None:
                     self._client.close()
-                self._client = RegistryClient(address, **self._cas, timeout_s=TIMEOUT_S)
+                self._client = RegistryClient(address, cas=self._cas, timeout_s=TIMEOUT_S)
                 self._address = address
             return self._client

@@ -6,12 +6,12 @@ Most routes are also served with the prefix `/contexts/CONTEXT`. If the cluster 
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
 from moldau import __version__
-from moldau.client.net.http_client import TrustedCas
 from moldau.core.base.prometheus import CONTENT_TYPE as PROMETHEUS
 from moldau.core.base.prometheus import gauge
 from moldau.registry.errors import RegistryError
@@ -44,7 +44,7 @@ class RegistryRestApi:
     leadership: LeaderElection
     log_in: LogIn
     cluster_id: str = ""
-    cas: TrustedCas | None = None  # the CAs that are trusted when forwarding over HTTPS
+    cas: Mapping[str, str] | None = None  # the CAs that are trusted when forwarding over HTTPS
     tenants: TenantDirectory | None = None  # None on a cluster without logins
     tenant_limits: TenantSchemaLimits = field(default_factory=TenantSchemaLimits)
 

@@ -7,12 +7,11 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from moldau.client.net.http_client import TrustedCas
 from moldau.registry import errors
 from moldau.registry.changes import config_changes, schema_changes
 from moldau.registry.changes.schema_changes import RegistryDecision
@@ -40,7 +39,7 @@ class WriteHandlers:
     """Handles the registry's write requests, on any thread. `cas` holds the CAs for forwarding over HTTPS."""
 
     def __init__(
-        self, topic: SchemasTopic, leadership: LeaderElection, cas: TrustedCas | None, limits: TenantSchemaLimits
+        self, topic: SchemasTopic, leadership: LeaderElection, cas: Mapping[str, str] | None, limits: TenantSchemaLimits
     ) -> None:
         self._limits = limits
         self._topic = topic

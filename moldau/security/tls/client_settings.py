@@ -8,9 +8,7 @@ import tempfile
 from collections.abc import Mapping
 
 from moldau.security.errors import LoginFailed
-from moldau.security.tls.trust import client_context
-
-SYSTEM_CAS = "probe"  # the value of ssl.ca.location that makes librdkafka use the system's CAs
+from moldau.security.tls.trust import SYSTEM_CAS, client_context
 
 
 def load_context(settings: Mapping[str, str]) -> ssl.SSLContext:

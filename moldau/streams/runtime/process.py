@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from moldau.client.config import Connection, split_address
 from moldau.client.groups.group_admin import CLASSIC, describe_group
 from moldau.client.model import MemberDescription
-from moldau.client.net.http_client import cluster_cas
+from moldau.client.net.http_client import service_cas
 from moldau.client.net.tls_files import inline_pem_files
 from moldau.client.pipeline.reports import ProgramReport
 from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
@@ -180,7 +180,7 @@ def _peers(worker: StreamWorker, security: ListenerSecurity) -> QueryPeers:
         partial(_members, worker),
         lambda: worker.member,
         QueryKey(worker.connection, worker.plan.app) if security.login else None,
-        partial(peer_context, security.certificate, **cluster_cas(worker.connection.settings)),
+        partial(peer_context, security.certificate, service_cas(worker.connection.settings)),
         wait_s=worker.options.query_wait_ms / 1000,
     )
 

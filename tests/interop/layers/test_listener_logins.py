@@ -135,7 +135,7 @@ def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
         for topic, partitions in (("team.lines", 1), ("shared", 1), ("lines", 4)):
             make_topic(broker.bootstrap, topic, partitions)
         site = Site(directory / "site")
-        yield Cluster(sasl, root, site, directory, trusting(site.ca))
+        yield Cluster(sasl, root, site, directory, trusting({"ssl.ca.location": site.ca}))
 
 
 def test_a_connect_worker_checks_logins_and_acls(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:

@@ -173,7 +173,7 @@ def _console(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
         _require("console", "jinja2")
         import_module("moldau.console.run")
         with console.make_context(spec.name, list(flags)) as context:
-            if oidc := oidc_settings("oidc-", context.params):
+            if oidc := oidc_settings("oidc-", context.params, spec.client):
                 identity_provider(oidc)  # checks the settings and the extra, without a request
     return _check_masking(spec), _runner(console, flags, spec, settings)
 

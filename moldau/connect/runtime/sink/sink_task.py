@@ -72,7 +72,7 @@ _ONCE_SILENCE_S = 60.0
 # To test whether the target accepts a topic, the task writes only that topic for a while. The other topics wait at most
 # this long.
 _ALONE_S = 60.0
-_LOGIN = ("bootstrap.servers", "security.", "sasl.", "ssl.", "enable.ssl.", "enable.sasl.")
+_LOGIN = ("bootstrap.servers", "security.", "sasl.", "ssl.", "https.ca.", "enable.ssl.", "enable.sasl.")
 _NEW_TOPICS_MS = 10_000  # how often a sink looks for new and deleted topics
 _REFRESH_MAX_MS = 3_600_000  # librdkafka's limit
 _EOF = KafkaError._PARTITION_EOF

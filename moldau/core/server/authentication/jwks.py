@@ -11,6 +11,8 @@ import threading
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
+from moldau.core.base.errors import ConfigError
+
 BYTES_MAX = 1 << 20
 OK = 200
 INCOMPLETE = "the response was incomplete or timed out"
@@ -31,6 +33,8 @@ def fetch_jwks(url: str, timeout_ms: int, ca_path: str = "") -> bytes:
             with Path(unquote(parts.path)).open("rb") as file:
                 return _bounded(file.read(BYTES_MAX + 1))
         return _get(url, timeout_ms / 1000, ca_path)
+    except ConfigError as error:
+        raise JwksFetchError(str(error)) from None
     except OSError as error:  # includes TLS errors
         raise JwksFetchError(f"{error.strerror or type(error).__name__}") from None
 
@@ -39,10 +43,10 @@ def _get(url: str, timeout_s: float, ca_path: str) -> bytes:
     """Return the body of an HTTPS GET. The whole response must arrive within `timeout_s`."""
     from http.client import HTTPException, HTTPSConnection
 
-    from moldau.security.tls.trust import client_context
+    from moldau.security.tls.trust import https_context
 
     parts = urlsplit(url)
-    context = client_context(ca_path or None)
+    context = https_context({"ssl.truststore.location": ca_path})
     connection = HTTPSConnection(parts.hostname or "", parts.port, timeout=timeout_s, context=context)
     try:
         connection.connect()

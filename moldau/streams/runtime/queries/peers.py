@@ -103,7 +103,7 @@ class QueryPeers:
         members: Callable[[], Sequence[MemberDescription]],
         own: Callable[[], str],
         key: QueryKey | None = None,
-        trust: Callable[[], ssl.SSLContext] = lambda: trusting(None),
+        trust: Callable[[], ssl.SSLContext] = lambda: trusting({}),
         wait_s: float = 0.0,
     ) -> None:
         self.wait_s = wait_s
