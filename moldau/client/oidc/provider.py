@@ -23,6 +23,7 @@ from moldau.core.net.access_token import LIFE_S, expiry_of
 
 _DEVICE_GRANT = "urn:ietf:params:oauth:grant-type:device_code"
 _SLOW_DOWN_S = 5  # RFC 8628, section 3.5
+_SCOPE_REJECTIONS = ("invalid_scope", "invalid_request")
 _OWN_PARAMETERS = {
     "client_id",
     "code_challenge",
@@ -136,7 +137,7 @@ class IdentityProvider:
                 raise SignOnFailed("the access token has expired, and the provider gave no refresh token")
             return tokens
         try:
-            return self._request_tokens({"grant_type": "refresh_token", "refresh_token": tokens.refresh_token}, tokens)
+            return self._refreshed(tokens)
         except ProviderUnavailable:
             if self.now_s() >= tokens.expires_s:
                 raise
@@ -157,10 +158,29 @@ class IdentityProvider:
         }
         return str(add_params_to_uri(endpoint, query)) if endpoint else None
 
+    @property
+    def _scope(self) -> str:
+        return " ".join(dict.fromkeys(["openid", "profile", *self.settings.scopes]))
+
+    def _refreshed(self, tokens: Tokens) -> Tokens:
+        """Redeem the refresh token for the configured scopes.
+
+        A refresh token of Microsoft Entra is valid for any API, so only the scope selects the access token's audience.
+        Other providers reject a scope that they did not grant. Without a scope, they renew the one that they granted.
+        """
+        grant = {"grant_type": "refresh_token", "refresh_token": tokens.refresh_token}
+        if self.settings.scopes:
+            try:
+                return self._request_tokens(grant | {"scope": self._scope}, tokens)
+            except ProviderRejected as error:
+                if error.code not in _SCOPE_REJECTIONS:
+                    raise
+        return self._request_tokens(grant, tokens)
+
     def _authorization_parameters(self, verifier: str) -> dict[str, str]:
         return {
             **self.settings.parameters,
-            "scope": " ".join(dict.fromkeys(["openid", "profile", *self.settings.scopes])),
+            "scope": self._scope,
             "code_challenge": create_s256_code_challenge(verifier),
             "code_challenge_method": "S256",
         }

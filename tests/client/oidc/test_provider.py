@@ -111,6 +111,29 @@ def test_a_refresh_keeps_the_tokens_that_the_provider_does_not_replace(provider)
     assert (new.id_token, new.refresh_token, new.name) == (old.id_token, old.refresh_token, "alice")
 
 
+@pytest.mark.parametrize(
+    ("scopes", "errors", "sent"),
+    [
+        ((), [], [None]),
+        (("api",), [], ["openid profile api"]),
+        (("api",), ["invalid_scope"], ["openid profile api", None]),
+        (("api",), ["invalid_request"], ["openid profile api", None]),
+    ],
+)
+def test_a_refresh_names_the_configured_scopes_unless_the_provider_rejects_them(provider, scopes, errors, sent):
+    old = log_in(provider, scopes=scopes)
+    provider.errors = list(errors)
+    assert provider.client(scopes=scopes).refresh(old).access_token != old.access_token
+    assert [grant.get("scope") for grant in provider.grants[1:]] == sent
+
+
+def test_a_rejected_refresh_token_is_not_sent_again(provider):
+    tokens = log_in(provider, scopes=("api",))
+    provider.errors = ["invalid_grant"]
+    with pytest.raises(SignOnFailed, match="invalid_grant"):
+        provider.client(scopes=("api",)).refresh(tokens)
+
+
 def test_a_refresh_cannot_change_the_user(provider):
     tokens = log_in(provider)
     provider.id_claims = {"sub": "bob"}
