@@ -341,12 +341,10 @@ async def _log_out(site: Site, request: Request) -> Response:
     if session is not None and session.has_csrf(_csrf(request, form)):
         login = session.logins.get(target.name)
         site.sessions.log_out(session, target)
-        if (
-            login
-            and login.renewal
-            and (url := await run_in_threadpool(login.renewal.end, f"{_own_url(site, request)}/"))
-        ):
-            return _forward(site, url)
+        if login and login.renewal:
+            return_url = f"{_own_url(site, request)}/"
+            if url := await run_in_threadpool(login.renewal.end, return_url, site.options.logout_url_max):
+                return _forward(site, url)
     return RedirectResponse(site.url("c", target.name, "login"), 303)
 
 

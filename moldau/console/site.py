@@ -59,6 +59,7 @@ class ConsoleOptions:
     idle_s: float = 1800.0
     login_always: bool = False  # the console is reachable from other machines, so a login is required
     provider: IdentityProvider | None = None  # for single sign-on
+    logout_url_max: int | None = None  # see `TokenRenewal.end`
     masking: MaskingRules = field(default_factory=MaskingRules)
     shown_characters_max: int = 200_000  # the most characters of a key or value that a record's page shows
     map_nodes_max: int = 500

@@ -86,6 +86,8 @@ def _choices(file: PlatformFile, section: PartSection) -> Iterator[tuple[str, _C
         case PartKind.SQL:
             given = [key for key, text in values.items() if text]
             yield section.name, _Choices([Part.SQL_PORT], values.get(SETTING), given)
+        case PartKind.CONSOLE:
+            yield section.name, _Choices([Part.CONSOLE], None, values)
         case PartKind.STREAMS:
             yield section.name, _program(values)
         case PartKind.CONNECT:

@@ -21,6 +21,7 @@ from moldau.cli.common.platform_defaults import platform_url
 from moldau.cli.common.profile_files import Profile, all_profiles
 from moldau.cli.sql.listen import sandbox_option
 from moldau.client.errors import InvalidAddress
+from moldau.core.base.defaults import Part, chosen_set, supplied_settings
 from moldau.core.base.extras import install_command
 from moldau.core.base.orphans import signal_when_orphaned
 from moldau.worker.log_setup import set_up_logging
@@ -46,6 +47,12 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
     help="A tenant's connect, program or projection, which only its users see; may be repeated.",
 )
 @oidc_options("--oidc-")
+@click.option(
+    "--oidc-max-logout-url",
+    type=click.IntRange(0),
+    metavar="N",
+    help="Leave the ID token out of a logout URL with more characters; 0 never does.  [default: 0; in set 0.7: 2000]",
+)
 @file_option("--masking", help="A TOML file that lists record fields to hide.")
 @limit_option("--idle", NumberRange(1, 1440), 30.0, "Session idle timeout in minutes.")
 @limit_option(
@@ -130,6 +137,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         logs=LogLimits(flags["max_log_records"], flags["log_timeout"], flags["max_log_lines"], flags["max_log_rate"]),
         map_nodes_max=flags["max_map_nodes"],
         provider=identity_provider(oidc) if oidc else None,
+        logout_url_max=_logout_url_max(flags["oidc_max_logout_url"]),
         login_always=host not in _LOOPBACK,
         masking=read_masking(masking) if masking else MaskingRules(),
         sql=SqlLimits(
@@ -205,6 +213,14 @@ def _tenant_services(arguments: tuple[str, ...]) -> dict[str, TenantServices]:
         else:
             by_tenant[tenant] = replace(services, connect=address.url.rstrip("/"))
     return by_tenant
+
+
+def _logout_url_max(given: int | None) -> int | None:
+    """Return the limit from the option, or else from the chosen set of defaults, or else None."""
+    from moldau.console.auth.token_renewal import LOGOUT_URL_MAX
+
+    supplied = supplied_settings(chosen_set(), Part.CONSOLE).get(LOGOUT_URL_MAX)
+    return int(supplied) if given is None and supplied else given
 
 
 def _address(listen: str) -> tuple[str, int]:

@@ -148,15 +148,19 @@ class IdentityProvider:
         if tokens.refresh_token and (endpoint := self.endpoints.metadata.revocation_endpoint):
             self.endpoints.send(endpoint, {"token": tokens.refresh_token, "token_type_hint": "refresh_token"})
 
-    def logout_url(self, tokens: Tokens, return_url: str) -> str | None:
-        """Return the page that ends the browser's session at the provider, or None if there is no such page."""
+    def logout_url(self, tokens: Tokens, return_url: str, length_max: int = 0) -> str | None:
+        """Return the page that ends the browser's session at the provider, or None if there is no such page.
+
+        The URL has the ID token, without which a provider may ask for a confirmation. If it would then be longer than a
+        nonzero `length_max`, the token is left out.
+        """
         endpoint = self.endpoints.metadata.end_session_endpoint
-        query = {
-            "client_id": self.settings.client_id,
-            "id_token_hint": tokens.id_token,
-            "post_logout_redirect_uri": return_url,
-        }
-        return str(add_params_to_uri(endpoint, query)) if endpoint else None
+        if not endpoint:
+            return None
+        query = {"client_id": self.settings.client_id, "post_logout_redirect_uri": return_url}
+        short = str(add_params_to_uri(endpoint, query))
+        complete = str(add_params_to_uri(short, {"id_token_hint": tokens.id_token}))
+        return short if 0 < length_max < len(complete) else complete
 
     @property
     def _scope(self) -> str:

@@ -8,11 +8,14 @@ from typing import TYPE_CHECKING
 
 from moldau.client.errors import SignOnFailed
 from moldau.client.oidc.model import Tokens
+from moldau.core.base.defaults import new_default_advice
 
 if TYPE_CHECKING:
     from moldau.client.oidc.provider import IdentityProvider
 
 RETRY_S = 10.0
+LOGOUT_URL_MAX = "oidc-max-logout-url"
+LONG_URL = 2000  # Microsoft Entra publishes no limit, but is reported to reject longer URLs
 log = logging.getLogger("moldau.console")
 
 
@@ -40,11 +43,22 @@ class TokenRenewal:
                 self._lock.release()
         return self._tokens.access_token
 
-    def end(self, return_url: str) -> str | None:
-        """Revoke the refresh token. Return the provider's logout page, if it has one."""
+    def end(self, return_url: str, url_max: int | None) -> str | None:
+        """Revoke the refresh token. Return the provider's logout page, if it has one.
+
+        `url_max` limits the length of that page's URL. With 0 or None there is no limit, but None warns of a long URL.
+        """
         with self._lock:
             try:
                 self._provider.revoke(self._tokens)
             except SignOnFailed as error:
                 log.warning("cannot revoke the refresh token of %r: %s", self._tokens.name, error)
-            return self._provider.logout_url(self._tokens, return_url)
+            url = self._provider.logout_url(self._tokens, return_url, url_max or 0)
+        if url and url_max is None and len(url) > LONG_URL:
+            log.warning(
+                "the logout URL of %r has %d characters; if the provider rejects it, the session there stays open. %s",
+                self._tokens.name,
+                len(url),
+                new_default_advice(LOGOUT_URL_MAX),
+            )
+        return url

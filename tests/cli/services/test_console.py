@@ -67,3 +67,12 @@ def test_programs_and_projections_may_have_names(started: list[tuple[Any, ...]])
 def test_invalid_options_do_not_start_the_console(started: list[tuple[Any, ...]], wrong: list[str]) -> None:
     assert run(["console", *wrong]) == Exit.USAGE
     assert started == []
+
+
+@pytest.mark.parametrize(
+    ("chosen", "flags", "limit"), [("", [], None), ("0.7", [], 2000), ("0.7", ["--oidc-max-logout-url", "0"], 0)]
+)
+def test_the_set_of_defaults_limits_the_logout_url(started, monkeypatch, chosen, flags, limit):
+    monkeypatch.setenv("MOLDAU_DEFAULTS", chosen)
+    run(["console", *flags])
+    assert started[0][3].logout_url_max == limit

@@ -2,6 +2,7 @@
 
 import html
 import re
+from dataclasses import replace
 
 import pytest
 
@@ -151,3 +152,23 @@ def test_a_logout_revokes_the_refresh_token_and_leads_to_the_provider(web, provi
     assert link_of(web.post("/logout", {})).startswith(f"{provider.issuer}/end_session?")
     assert provider.refresh_tokens == set()
     assert login.ended.is_set()
+
+
+@pytest.mark.parametrize(
+    ("groups", "url_max", "has_token", "warns"),
+    [
+        (0, 2000, True, False),
+        (80, 2000, False, False),
+        (80, 0, True, False),
+        (0, None, True, False),
+        (80, None, True, True),
+    ],
+)
+def test_a_long_logout_url_leaves_out_the_id_token(web, provider, caplog, groups, url_max, has_token, warns):
+    web.site.options = replace(web.site.options, logout_url_max=url_max)
+    provider.id_claims = {"groups": ["g" * 36] * groups}
+    finish(web, begin(web, provider))
+    url = link_of(web.post("/logout", {}))
+    assert "client_id=moldau&post_logout_redirect_uri=" in url
+    assert ("id_token_hint=" in url) == has_token
+    assert ("oidc-max-logout-url=2000" in caplog.text) == warns
