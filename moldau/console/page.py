@@ -9,6 +9,7 @@ into error pages.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from functools import partial
@@ -24,6 +25,7 @@ from moldau.console.auth.cache import CachedValue
 from moldau.console.auth.sessions import BrowserSession, ClusterLogin
 from moldau.console.monitoring.cluster_monitor import is_allowed_on_cluster, latest_snapshot
 from moldau.console.site import ConsoleOptions, Site
+from moldau.core.base.errors import MoldauError
 from moldau.security.acl import AclOperation
 from moldau.security.tenants.tenant import NAME_SEPARATOR
 from moldau.serialization.masks.resolver import MaskResolver
@@ -120,6 +122,15 @@ class PageContext:
     def may(self, operation: AclOperation) -> bool:
         """Return whether the user has this permission on the cluster."""
         return is_authorized(latest_snapshot(self.login).value.state.operations, operation)
+
+    @property
+    def whom_to_ask(self) -> str:
+        """Who can give this user more rights. It is empty if there are no logins, or if the user may change ACLs."""
+        with suppress(MoldauError):  # an error page uses this too, so it must work while the cluster is down
+            if not self.login.user or self.may(AclOperation.ALTER):
+                return ""
+        tenant = self.login.tenant
+        return self.options.contact or f"an administrator of {f'the tenant {tenant}' if tenant else 'the cluster'}"
 
     def may_change_cluster(self, operations: int, operation: AclOperation) -> bool:
         """Return whether the user may change brokers or replicas.

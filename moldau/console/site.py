@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field, fields, replace
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
 
@@ -33,11 +33,15 @@ REFRESHERS = 4
 
 @dataclass(frozen=True, slots=True)
 class TenantServices:
-    """The Connect worker, stream programs and projections that run in a tenant."""
+    """The Connect worker, stream programs and projections that run in a tenant, and who grants rights there."""
 
     connect: str = ""
     programs: Sequence[PartAddress] = ()
     projections: Sequence[PartAddress] = ()
+    contact: str = ""
+
+
+_OF_TENANT = [field.name for field in fields(TenantServices)]  # the options that each tenant has of its own
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +49,7 @@ class ConsoleOptions:
     """The console's settings.
 
     Behind a reverse proxy, `root` is the path prefix and `public` is the HOST[:PORT] that browsers use. `connect`,
-    `programs` and `projections` are the services for users without a tenant.
+    `programs`, `projections` and `contact` apply to users without a tenant.
     """
 
     root: str = ""
@@ -56,6 +60,7 @@ class ConsoleOptions:
     connect: str = ""
     programs: Sequence[PartAddress] = ()
     projections: Sequence[PartAddress] = ()
+    contact: str = ""  # whom a user asks for rights
     idle_s: float = 1800.0
     login_always: bool = False  # the console is reachable from other machines, so a login is required
     provider: IdentityProvider | None = None  # for single sign-on
@@ -77,7 +82,7 @@ class ConsoleOptions:
         if not tenant:
             return self
         services = self.tenant_services.get(tenant, TenantServices())
-        return replace(self, connect=services.connect, programs=services.programs, projections=services.projections)
+        return replace(self, **{name: getattr(services, name) for name in _OF_TENANT})
 
 
 class Site:

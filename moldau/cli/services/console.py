@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from moldau.console.site import TenantServices
 
 _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
+_TENANT_KINDS = {"connect": "URL", "program": "[NAME=]URL", "projection": "[NAME=]URL", "contact": "TEXT"}
 
 
 @click.command()
@@ -44,8 +45,9 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
     "--tenant-service",
     "tenant_services",
     metavar="TENANT:KIND=URL",
-    help="A tenant's connect, program or projection, which only its users see; may be repeated.",
+    help="A tenant's connect, program, projection or contact, which only its users see; may be repeated.",
 )
+@click.option("--contact", default="", metavar="TEXT", help="Whom users ask for rights, such as a team or an address.")
 @oidc_options("--oidc-")
 @click.option(
     "--oidc-max-logout-url",
@@ -130,6 +132,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         connect=flags["connect"].rstrip("/") or platform_url("connect") or "",
         programs=[part_address("--program", text) for text in flags["programs"]],
         projections=[part_address("--projection", text) for text in flags["projections"]],
+        contact=flags["contact"],
         tenant_services=_tenant_services(flags["tenant_services"]),
         health_timeout_ms=int(flags["health_timeout"] * 1000),
         idle_s=flags["idle"] * 60,
@@ -195,23 +198,25 @@ def _tenant_services(arguments: tuple[str, ...]) -> dict[str, TenantServices]:
 
     by_tenant: dict[str, TenantServices] = {}
     for text in arguments:
-        target, _, url = text.partition("=")
+        target, _, value = text.partition("=")
         tenant, _, kind = target.partition(":")
-        if kind not in ("connect", "program", "projection") or tenant_name_problem(tenant):
-            raise CliError(
-                "--tenant-service needs TENANT:connect=URL, TENANT:program=[NAME=]URL or TENANT:projection=[NAME=]URL",
-                code=Exit.USAGE,
-            )
+        if kind not in _TENANT_KINDS or tenant_name_problem(tenant):
+            forms = ", ".join(f"TENANT:{name}={form}" for name, form in _TENANT_KINDS.items())
+            raise CliError(f"--tenant-service needs one of {forms}", code=Exit.USAGE)
         services = by_tenant.get(tenant, TenantServices())
-        address = part_address("--tenant-service", url)
-        if kind == "program":
-            by_tenant[tenant] = replace(services, programs=[*services.programs, address])
-        elif kind == "projection":
-            by_tenant[tenant] = replace(services, projections=[*services.projections, address])
-        elif services.connect:
-            raise CliError(f"--tenant-service names two Connect workers for {tenant}; give one", code=Exit.USAGE)
-        else:
-            by_tenant[tenant] = replace(services, connect=address.url.rstrip("/"))
+        match kind:
+            case "program":
+                services = replace(services, programs=[*services.programs, part_address("--tenant-service", value)])
+            case "projection":
+                address = part_address("--tenant-service", value)
+                services = replace(services, projections=[*services.projections, address])
+            case "contact":
+                services = replace(services, contact=value)
+            case _ if services.connect:
+                raise CliError(f"--tenant-service names two Connect workers for {tenant}; give one", code=Exit.USAGE)
+            case _:
+                services = replace(services, connect=part_address("--tenant-service", value).url.rstrip("/"))
+        by_tenant[tenant] = services
     return by_tenant
 
 

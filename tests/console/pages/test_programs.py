@@ -215,7 +215,7 @@ def test_acls_apply_although_the_program_has_no_login(shop: Shop) -> None:
             log_in(web, "bob", "b")
             return web.get(path)
 
-    assert "No stream program runs" in as_bob("/programs").text
+    assert "There are no programs that you may see" in as_bob("/programs").text
     nothing = as_bob("/map?internal=1").source
     assert not [each for each in ("sales", "orders", "deposits") if each in nothing]
     shop.team.allow("describe on group sales", "describe on topic orders", "describe on topic sales-by-city-changelog")

@@ -115,12 +115,43 @@ def test_a_tenants_user_without_rights_is_still_in_its_tenant(site: Site) -> Non
         assert "No Kafka Connect worker is configured" in page
 
 
+@pytest.mark.parametrize(
+    ("user", "is_configured", "contact"),
+    [
+        ("crimson/nobody", True, "Crimson's <leads>"),
+        ("crimson/nobody", False, "an administrator of the tenant crimson"),
+        ("stranger", True, "the platform team"),
+        ("stranger", False, "an administrator of the cluster"),
+    ],
+)
+def test_an_empty_page_says_whom_to_ask(site: Site, user: str, is_configured: bool, contact: str) -> None:
+    site.add_user("stranger")
+    contacts = {"crimson": TenantServices(contact=contact), "azure": TenantServices(contact="Azure's leads")}
+    options = ConsoleOptions(contact="the platform team", tenant_services=contacts)
+    with Web({"here": site.root}, options if is_configured else ConsoleOptions()) as web:
+        log_in(web, user)
+        for path in ("/map", "/overview", "/topics", "/groups", "/programs", "/event-stores"):
+            assert f"you may lack the rights. Ask {contact}." in web.get(path).text, path
+        assert f"If you lack a right, ask {contact}." in web.get("/audit").text
+        assert "Ask " not in web.get("/topics?q=absent").text
+
+
+@pytest.mark.parametrize("user", ["root", "crimson/admin"])
+def test_an_administrator_is_not_told_to_ask_anybody(site: Site, user: str) -> None:
+    with Web({"here": site.root}) as web:
+        log_in(web, user)
+        page = web.get("/programs").text
+        assert "No stream program runs" in page
+        assert "Ask " not in page
+
+
 def test_tenant_service_flags_are_parsed_or_rejected() -> None:
     found = _tenant_services(("red:connect=http://c:1/", "red:program=views=http://p:2", "blue:projection=http://q:3"))
     assert found == {
         "red": TenantServices("http://c:1", [PartAddress("views", "http://p:2")]),
         "blue": TenantServices(projections=[PartAddress("", "http://q:3")]),
     }
+    assert _tenant_services(("red:contact=https://wiki/?team=red",))["red"].contact == "https://wiki/?team=red"
     for wrong in (("red=http://c:1",), ("Red:connect=http://c:1",), ("red:connect=http://c:1",) * 2):
         with pytest.raises(CliError, match="--tenant-service"):
             _tenant_services(wrong)
