@@ -14,6 +14,7 @@ from moldau import __version__
 from moldau.client.net.user_logins import LoginTarget
 from moldau.client.pipeline.model import HEALTH_TIMEOUT_MS
 from moldau.client.pipeline.parts import PartAddress
+from moldau.client.pipeline.program_ranges import ProgramRange
 from moldau.console.auth.sessions import BrowserSessions, ClusterLogin
 from moldau.console.auth.single_sign_on import SingleSignOn
 from moldau.console.logs.limits import LogLimits
@@ -39,6 +40,7 @@ class TenantServices:
     programs: Sequence[PartAddress] = ()
     projections: Sequence[PartAddress] = ()
     contact: str = ""
+    program_ranges: Sequence[ProgramRange] = ()
 
 
 _OF_TENANT = [field.name for field in fields(TenantServices)]  # the options that each tenant has of its own
@@ -61,6 +63,8 @@ class ConsoleOptions:
     programs: Sequence[PartAddress] = ()
     projections: Sequence[PartAddress] = ()
     contact: str = ""  # whom a user asks for rights
+    program_ranges: Sequence[ProgramRange] = ()  # where a tenant's programs are found by their advertised addresses
+    range_programs_max: int = 64
     idle_s: float = 1800.0
     login_always: bool = False  # the console is reachable from other machines, so a login is required
     provider: IdentityProvider | None = None  # for single sign-on

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
@@ -28,10 +27,8 @@ from moldau.worker.log_setup import set_up_logging
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
-    from moldau.console.site import TenantServices
 
 _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
-_TENANT_KINDS = {"connect": "URL", "program": "[NAME=]URL", "projection": "[NAME=]URL", "contact": "TEXT"}
 
 
 @click.command()
@@ -45,7 +42,7 @@ _TENANT_KINDS = {"connect": "URL", "program": "[NAME=]URL", "projection": "[NAME
     "--tenant-service",
     "tenant_services",
     metavar="TENANT:KIND=URL",
-    help="A tenant's connect, program, projection or contact, which only its users see; may be repeated.",
+    help="A tenant's connect, program, program-range, projection or contact, for its users only; may be repeated.",
 )
 @click.option("--contact", default="", metavar="TEXT", help="Whom users ask for rights, such as a team or an address.")
 @oidc_options("--oidc-")
@@ -66,6 +63,13 @@ _TENANT_KINDS = {"connect": "URL", "program": "[NAME=]URL", "projection": "[NAME
 )
 @limit_option(
     "--max-map-nodes", click.IntRange(1, 5000), 500, "The most nodes that the pipeline map shows.", metavar="N"
+)
+@limit_option(
+    "--max-range-programs",
+    click.IntRange(1, 10_000),
+    64,
+    "The most processes in a tenant's program ranges that are polled.",
+    metavar="N",
 )
 @limit_option(
     "--max-log-records", click.IntRange(1, 10**9), 200_000, "The most records that a log search reads.", metavar="N"
@@ -108,9 +112,10 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
     except ModuleNotFoundError as error:
         raise CliError(f"the console needs the package {error.name}", hint=install_command("console")) from None
     from moldau.cli.common.readiness import notify_ready
+    from moldau.cli.services.tenant_services import console_tenant, with_tenant_services
     from moldau.client.net.user_logins import LoginTarget
     from moldau.console.logs.limits import LogLimits
-    from moldau.console.site import ConsoleOptions, TenantServices
+    from moldau.console.site import ConsoleOptions
     from moldau.serialization.masks.rules import MaskingRules
     from moldau.serialization.masks.rules import read as read_masking
     from moldau.sql.service.limits import SqlLimits
@@ -133,7 +138,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         programs=[part_address("--program", text) for text in flags["programs"]],
         projections=[part_address("--projection", text) for text in flags["projections"]],
         contact=flags["contact"],
-        tenant_services=_tenant_services(flags["tenant_services"]),
+        range_programs_max=flags["max_range_programs"],
         health_timeout_ms=int(flags["health_timeout"] * 1000),
         idle_s=flags["idle"] * 60,
         shown_characters_max=flags["max_characters"],
@@ -151,11 +156,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
             flags["sql_sandbox"],
         ),
     )
-    # If the console logs in as a tenant's user, --connect, --program and --projection name that tenant's services.
-    tenant, separator, _ = connection.settings.get("sasl.username", "").partition("/")
-    if separator:
-        services = TenantServices(options.connect, options.programs, options.projections)
-        options = replace(options, own_tenant=tenant, tenant_services={tenant: services, **options.tenant_services})
+    options = with_tenant_services(options, console_tenant(connection), flags["tenant_services"])
     targets = [LoginTarget(*cluster) for cluster in clusters(connection)]
     run(targets, host, port, options, message, notify_ready)
 
@@ -186,38 +187,6 @@ def _connection(name: str, profile: Profile, default: Connection) -> Connection:
         if path:
             follow_settings_file(path)
     return built
-
-
-def _tenant_services(arguments: tuple[str, ...]) -> dict[str, TenantServices]:
-    """Parse the --tenant-service options into the services of each tenant.
-
-    Raise CliError or ConfigError if an option is invalid.
-    """
-    from moldau.console.site import TenantServices
-    from moldau.security.tenants.tenant import tenant_name_problem
-
-    by_tenant: dict[str, TenantServices] = {}
-    for text in arguments:
-        target, _, value = text.partition("=")
-        tenant, _, kind = target.partition(":")
-        if kind not in _TENANT_KINDS or tenant_name_problem(tenant):
-            forms = ", ".join(f"TENANT:{name}={form}" for name, form in _TENANT_KINDS.items())
-            raise CliError(f"--tenant-service needs one of {forms}", code=Exit.USAGE)
-        services = by_tenant.get(tenant, TenantServices())
-        match kind:
-            case "program":
-                services = replace(services, programs=[*services.programs, part_address("--tenant-service", value)])
-            case "projection":
-                address = part_address("--tenant-service", value)
-                services = replace(services, projections=[*services.projections, address])
-            case "contact":
-                services = replace(services, contact=value)
-            case _ if services.connect:
-                raise CliError(f"--tenant-service names two Connect workers for {tenant}; give one", code=Exit.USAGE)
-            case _:
-                services = replace(services, connect=part_address("--tenant-service", value).url.rstrip("/"))
-        by_tenant[tenant] = services
-    return by_tenant
 
 
 def _logout_url_max(given: int | None) -> int | None:

@@ -1,7 +1,8 @@
 """Decides whether a user's cluster login may be sent to an HTTP service: only over TLS or to localhost.
 
 Use this module only for addresses that the user or an administrator configured. Never send credentials to an address
-that was discovered in the cluster, such as in a client id, because any client could have supplied it.
+that was discovered in the cluster, such as in a client id, unless it is in a range that they configured. Any client
+could have supplied it.
 """
 
 from __future__ import annotations

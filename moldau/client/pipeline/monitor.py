@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
 
 from moldau.client.admin.configs import mirrored_among
 from moldau.client.admin.metadata import ClusterState, cluster_state
@@ -90,6 +91,10 @@ class PipelineMonitor:
         self._programs = pollers(programs, ProgramReport)
         self._projections = pollers(projections, ProjectionReport)
         self._subscriptions = pollers(subscriptions, SubscriptionReport)
+        self._new_program = partial(
+            PartPoller, kind=ProgramReport, settings=settings, timeout_s=timeout_s, status_dir=status_dir
+        )
+        self._found_programs: dict[PartAddress, PartPoller[ProgramReport]] = {}
         self._health = HealthTracker(health_timeout_ms)
         self._now = now
         self._in_tenant = in_tenant or bool(connection.tenant)
@@ -100,6 +105,11 @@ class PipelineMonitor:
         self._brokers = BrokerPool(self._connection)
         self._last = empty_sample()
 
+    def also_poll(self, programs: Sequence[PartAddress]) -> None:
+        """Poll these programs besides the configured ones, instead of those of the previous call."""
+        known = self._found_programs
+        self._found_programs = {address: known.get(address) or self._new_program(address) for address in programs}
+
     def with_parts(self, sample: PipelineSample) -> PipelineSample:
         """Return the sample with fresh reports from Connect, programs, projections and subscriptions.
 
@@ -107,7 +117,7 @@ class PipelineMonitor:
         """
         with ThreadPoolExecutor(_THREADS_MAX, "pipeline") as threads:
             connect = self._connect and threads.submit(self._connect.poll)
-            programs = [threads.submit(poller.poll) for poller in self._programs]
+            programs = [threads.submit(poller.poll) for poller in (*self._programs, *self._found_programs.values())]
             projections = [threads.submit(poller.poll) for poller in self._projections]
             subscriptions = [threads.submit(poller.poll) for poller in self._subscriptions]
         return replace(

@@ -1,7 +1,7 @@
 """Polls the reports of a Connect cluster, of programs and of projections.
 
-Only configured URLs are contacted, never an address that a group member advertises. If a process does not respond, its
-last report is used, so that its nodes and edges stay in the pipeline graph.
+Only configured URLs and ranges are contacted, whatever address a group member advertises. If a process does not
+respond, its last report is used, so that its nodes and edges stay in the pipeline graph.
 """
 
 from __future__ import annotations

@@ -10,11 +10,15 @@ from typing import NamedTuple
 from msgspec import structs
 
 from moldau.client.connect_rest import connector_topics
+from moldau.client.groups.group_admin import all_groups
 from moldau.client.model import is_authorized
+from moldau.client.net.http_client import parse_base_url
 from moldau.client.pipeline.builder import PipelineSample
 from moldau.client.pipeline.health_file import read_health
 from moldau.client.pipeline.model import NodeKind, PipelineError, PipelineGraph, PipelineNode
 from moldau.client.pipeline.monitor import PipelineMonitor, empty_sample
+from moldau.client.pipeline.parts import PartAddress
+from moldau.client.pipeline.program_ranges import advertised_programs
 from moldau.client.pipeline.reports import NEEDS_DESCRIBE_CONFIGS, without_message
 from moldau.console.auth.cache import CachedValue, RefreshingCache
 from moldau.console.auth.sessions import ClusterLogin
@@ -60,6 +64,7 @@ class _LoginPipeline:
     def __init__(self, site: Site, login: ClusterLogin) -> None:
         options = site.options_of(login)
         self._login = login
+        self._options = options
         self._masks = partial(site.masks.resolver, login.connection)
         self._is_in_platform = login.tenant == options.own_tenant and len(site.targets) == 1
         self._monitor = PipelineMonitor(
@@ -68,6 +73,8 @@ class _LoginPipeline:
             options.programs,
             options.projections,
             health_timeout_ms=options.health_timeout_ms,
+            # A failed process's report is found by its port alone, and another tenant's host may use the same port.
+            status_dir=None if login.tenant == options.own_tenant else "",
             in_tenant=bool(login.tenant),
         )
         self.cache = RefreshingCache(site.executor, fresh_s=FRESH_S, stale_s=STALE_S)
@@ -80,6 +87,8 @@ class _LoginPipeline:
             for node in observed.values()
             if node.kind is NodeKind.SERVICE and (node.name.startswith("services.") or node.problem)
         ]
+        if self._options.program_ranges:
+            self._monitor.also_poll(self._programs_in_ranges())
         sample = self._monitor.with_parts(replace(empty_sample(), services=services))
         with self._login.brokers() as brokers:
             sample = self._with_safe_errors(_visible(self._monitor.with_cluster(sample, brokers)))
@@ -89,6 +98,14 @@ class _LoginPipeline:
             graph = replace(graph, nodes=tuple(self._with_observed(graph, observed, sample)))
         self._login.store[PROBLEMS] = [node for node in graph.nodes if node.problem]
         return PipelineView(graph, sample)
+
+    def _programs_in_ranges(self) -> list[PartAddress]:
+        """Return the programs that the user's own groups advertise in the ranges of the user's tenant."""
+        options = self._options
+        with self._login.brokers() as brokers:
+            groups = all_groups(brokers).groups
+        configured = (parse_base_url(address.url, "").url for address in options.programs)
+        return advertised_programs(groups, options.program_ranges, configured)[: options.range_programs_max]
 
     def _with_observed(
         self, graph: PipelineGraph, observed: Mapping[str, PipelineNode], sample: PipelineSample

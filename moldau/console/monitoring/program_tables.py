@@ -137,7 +137,7 @@ def read_table(context: PageContext, url: str, program: ProgramReport, table: Ta
 def readable_tables(context: PageContext) -> list[ReadableTable]:
     """Return the tables of stream programs that the user may read, with their masking rules."""
     options = context.options
-    if not options.programs:
+    if not (options.programs or options.program_ranges):
         return []
     sample = pipeline_view(context).value.sample
     readable = {topic.name for topic in sample.cluster.topics if "READ" in topic.may}
@@ -201,7 +201,8 @@ class _TableMasks:
 
 def _configured_url(options: ConsoleOptions, url: str) -> str:
     """Return a program's URL as it was configured, including any credentials, given its normalized URL."""
-    return next(address.url for address in options.programs if parse_base_url(address.url, "").url == url)
+    configured = (address.url for address in options.programs if parse_base_url(address.url, "").url == url)
+    return next(configured, url)  # a program from a range has no other URL
 
 
 def _key_text(typed: str, table: TableReport) -> str:

@@ -105,6 +105,7 @@ def _query_login(context: PageContext) -> QueryLogin:
     """Return the user's login for the query service. Logging out of the console ends that login's processes."""
     login = context.login
     programs = [address.url for address in context.options.programs]
+    programs += [url for allowed in context.options.program_ranges for url in allowed.sample_urls()]
     new = QueryLogin(login.connection, login.user, context.registry, programs)
     stored: QueryLogin = login.store.setdefault("sql", new)
     if stored is new:

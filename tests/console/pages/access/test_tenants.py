@@ -11,7 +11,7 @@ import pytest
 from confluent_kafka import Producer
 
 from moldau.cli.common.errors import CliError
-from moldau.cli.services.console import _tenant_services
+from moldau.cli.services.tenant_services import parse_tenant_services
 from moldau.client.admin import acls, tenants
 from moldau.client.admin.admin_client import Admin
 from moldau.client.pipeline.health_file import write_health
@@ -132,7 +132,7 @@ def test_an_empty_page_says_whom_to_ask(site: Site, user: str, is_configured: bo
         log_in(web, user)
         for path in ("/map", "/overview", "/topics", "/groups", "/programs", "/event-stores"):
             assert f"you may lack the rights. Ask {contact}." in web.get(path).text, path
-        assert f"If you lack a right, ask {contact}." in web.get("/audit").text
+        assert f"If you lack a right, ask {contact}." in web.get("/acls").text
         assert "Ask " not in web.get("/topics?q=absent").text
 
 
@@ -146,15 +146,17 @@ def test_an_administrator_is_not_told_to_ask_anybody(site: Site, user: str) -> N
 
 
 def test_tenant_service_flags_are_parsed_or_rejected() -> None:
-    found = _tenant_services(("red:connect=http://c:1/", "red:program=views=http://p:2", "blue:projection=http://q:3"))
+    found = parse_tenant_services(
+        ("red:connect=http://c:1/", "red:program=views=http://p:2", "blue:projection=http://q:3")
+    )
     assert found == {
         "red": TenantServices("http://c:1", [PartAddress("views", "http://p:2")]),
         "blue": TenantServices(projections=[PartAddress("", "http://q:3")]),
     }
-    assert _tenant_services(("red:contact=https://wiki/?team=red",))["red"].contact == "https://wiki/?team=red"
+    assert parse_tenant_services(("red:contact=https://wiki/?team=red",))["red"].contact == "https://wiki/?team=red"
     for wrong in (("red=http://c:1",), ("Red:connect=http://c:1",), ("red:connect=http://c:1",) * 2):
         with pytest.raises(CliError, match="--tenant-service"):
-            _tenant_services(wrong)
+            parse_tenant_services(wrong)
 
 
 def test_the_operator_sees_usage_against_limits_and_shares(site: Site) -> None:
