@@ -114,7 +114,9 @@ def create(connection: Connection, name: str, mechanisms: tuple[str, ...], role:
 @password_options
 @connection_options
 def password(connection: Connection, name: str, **source: Any) -> None:
-    """Change a user's password. Open sessions are not closed.
+    """Change a user's password.
+
+    With moldau.sasl.sessions.end.with.credential=true, the brokers close the connections that used the old one.
 
     \b
     Example:

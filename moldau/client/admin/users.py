@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound, checked, raise_for_error
+from moldau.client.net.authentication import mechanism_of
 from moldau.client.net.broker_pool import BrokerPool, ask_cluster
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.alter_user_scram_credentials import (
@@ -91,7 +92,7 @@ def users(connection: Connection, names: Sequence[str] = ()) -> list[ScramUser]:
 def set_password(connection: Connection, name: str, password: str, mechanisms: Sequence[ScramMechanism]) -> list[str]:
     """Create or update a user's SCRAM credentials, and return the controller's warnings."""
     upsertions = []
-    for mechanism in mechanisms:
+    for mechanism in _own_last(connection, mechanisms):
         salt = secrets.token_bytes(SALT_BYTES)
         salted = salted_password(mechanism, password, salt, ITERATIONS)
         upsertions.append(ScramCredentialUpsertion(name, mechanism, ITERATIONS, salt, salted))
@@ -100,8 +101,13 @@ def set_password(connection: Connection, name: str, password: str, mechanisms: S
 
 def delete_user(connection: Connection, name: str, mechanisms: Sequence[ScramMechanism]) -> list[str]:
     """Delete a user's credentials for the given mechanisms, and return the controller's warnings."""
-    deletions = [ScramCredentialDeletion(name, mechanism) for mechanism in mechanisms]
+    deletions = [ScramCredentialDeletion(name, mechanism) for mechanism in _own_last(connection, mechanisms)]
     return _alter(connection, [AlterUserScramCredentialsRequest([deletion]) for deletion in deletions])
+
+
+def _own_last(connection: Connection, mechanisms: Sequence[ScramMechanism]) -> list[ScramMechanism]:
+    """Put the connection's own mechanism last, because the broker may close the connection when that one changes."""
+    return sorted(mechanisms, key=lambda mechanism: mechanism.sasl_name == mechanism_of(connection.settings))
 
 
 def _alter(connection: Connection, requests: Sequence[AlterUserScramCredentialsRequest]) -> list[str]:

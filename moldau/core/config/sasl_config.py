@@ -24,7 +24,9 @@ SCRAM = {mechanism.sasl_name: mechanism for mechanism in ScramMechanism}
 MECHANISMS = (PLAIN, *SCRAM, OAUTHBEARER)
 JAAS = "sasl.jaas.config"
 REAUTH = "connections.max.reauth.ms"
-_BROKER_WIDE_KEYS = ("connection.failed.authentication.delay.ms", "moldau.sasl.max.failures.per.ip")
+END_WITH_CREDENTIAL = "moldau.sasl.sessions.end.with.credential"
+FAILURE_LIMIT = "moldau.sasl.max.failures.per.ip"
+_BROKER_WIDE_KEYS = ("connection.failed.authentication.delay.ms", FAILURE_LIMIT, END_WITH_CREDENTIAL)
 ENABLED = "sasl.enabled.mechanisms"
 # Suffixes of Kafka's settings of type PASSWORD.
 _SECRET_SUFFIXES = (
@@ -70,11 +72,17 @@ class SaslConfig:
         doc="The maximum duration of a SASL session. Then the client must re-authenticate; 0: no limit.",
     )
     failures_per_ip_max: int = int32_option(
-        "moldau.sasl.max.failures.per.ip",
+        FAILURE_LIMIT,
         0,
         at_least=0,
         doc="The maximum number of failed logins per address and minute. Further logins are rejected without a "
         "check; 0: no limit.",
+    )
+    end_with_credential: bool = option(
+        END_WITH_CREDENTIAL,
+        False,
+        doc="Whether the broker closes the connections that logged in with a SCRAM password when that password is "
+        "changed or removed, and those of a delegation token when it is removed.",
     )
 
 

@@ -44,13 +44,14 @@ class LoginServices:
     ) -> None:
         """Set up the SCRAM, delegation token and OAuth state that all connections of this node share."""
         self.failed = FailedLoginLimiter(configs.security.failures_per_ip_max)
-        self.node_principals = node_principals(configs.given, configs.broker, configs.cluster)
+        own_principals = node_principals(configs.given, configs.broker, configs.cluster)
         # The users whose passwords are in this node's settings. A broker does not open the controllers' listener, so
         # its own login there is added.
         self._configured_users = {user for sasl in configs.sasl.values() for user in sasl.plain_users}
-        self._configured_users |= {principal.removeprefix("User:") for principal in self.node_principals.values()}
+        self._configured_users |= {principal.removeprefix("User:") for principal in own_principals.values()}
         self._controller = controller
         own_logins = scram_logins(configs.given, configs.broker, configs.cluster)
+        self.node_logins = own_logins  # this node's SCRAM logins to other nodes, by the listener's name
         self._controller_login = own_logins.get(controller_listener(configs.broker))
         if own_logins:
             controller.own_logins = set(own_logins.values())

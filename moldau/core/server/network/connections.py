@@ -18,6 +18,7 @@ from moldau.core.metadata.image.metadata_image import QuotaEntity
 from moldau.core.net.receive_buffers import MemoryBudget, ReceivePool
 from moldau.core.server.dispatch.api_registry import DispatchTable
 from moldau.core.server.dispatch.services import BrokerServices
+from moldau.core.server.network.ended_logins import EndedLogins
 from moldau.core.server.quotas.client_quotas import ClientQuotaManager
 
 if TYPE_CHECKING:
@@ -53,8 +54,8 @@ class ManagedSession(Protocol):
     def tenants_changed(self) -> None:
         """Close the connection if its principal has joined or left a tenant, or its tenant is suspended."""
 
-    def users_deleted(self, principals: frozenset[str]) -> None:
-        """Close the connection if it belongs to one of the deleted principals."""
+    def logins_ended(self, ended: EndedLogins) -> None:
+        """Close the connection if its login is one of those that have ended."""
 
     def quiesce(self) -> None:
         """Stop processing requests."""
@@ -201,9 +202,9 @@ class ConnectionManager:
         for session in list(self._sessions):
             session.tenants_changed()
 
-    def users_deleted(self, principals: frozenset[str]) -> None:
+    def logins_ended(self, ended: EndedLogins) -> None:
         for session in list(self._sessions):
-            session.users_deleted(principals)
+            session.logins_ended(ended)
 
     def serialize_requests(self, wanted: bool) -> None:
         """Set whether a connection's next request waits for the previous response, as it always does in Kafka."""

@@ -26,7 +26,7 @@ from moldau.core.replication.delayed_operations import DelayedSingleProduce
 from moldau.core.server.dispatch.api_registry import FETCH, ApiEndpoint
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.dispatch.outcomes import NO_RESPONSE, CloseConnection
-from moldau.core.server.network.deleted_users import must_close
+from moldau.core.server.network.ended_logins import EndedLogins
 from moldau.core.server.network.quota_throttling import apply_quotas
 from moldau.core.server.network.repeated_produce import RepeatedProduce
 from moldau.core.server.network.response_queue import ResponseQueue
@@ -159,11 +159,10 @@ class ClientSession(asyncio.BufferedProtocol):
             log.info("closing %s: %s", self.peer_host, why)
             self.close()
 
-    def users_deleted(self, principals: frozenset[str]) -> None:
-        """Close the connection if its user was deleted. A user who deletes itself still gets the response."""
-        if not must_close(self._ctx, principals):
+    def logins_ended(self, ended: EndedLogins) -> None:
+        """Close the connection if its login has ended. A user who ends its own login still gets the response."""
+        if not (why := ended.reason_to_close(self._ctx)):
             return
-        why = f"{self._ctx.principal} was deleted"
         waiting = {endpoint and endpoint.api.key for _, _, endpoint in self._responses.queue}
         if waiting == {ALTER_USER_SCRAM_CREDENTIALS_KEY}:
             self._hang_up(why)

@@ -11,7 +11,7 @@ from moldau.core.config.node_config import NodeConfig, parse_node_config
 from moldau.core.log.write_path.inline_sync import InlineSyncPolicy
 from moldau.core.server.monitoring.http_endpoints import MonitoringEndpoints
 from moldau.core.server.network.connections import ConnectionManager, listen_error
-from moldau.core.server.network.deleted_users import deleted_principals
+from moldau.core.server.network.ended_logins import ended_logins
 from moldau.core.server.network.sasl_session import SaslSession
 from moldau.core.server.network.session import ClientSession
 from moldau.core.server.network.tls_listeners import TlsListeners
@@ -106,13 +106,13 @@ class Listeners:
             return str(error)
 
     def image_changed(self, image: MetadataImage, before: MetadataImage) -> None:
-        """Close the connections whose tenant changed or whose user was deleted."""
-        deleted = deleted_principals(image, before)
+        """Close the connections whose tenant changed or whose login has ended."""
+        ended = ended_logins(image, before, end_with_credential=self._env.configs.security.end_with_credential)
         for connections in self.all:
             if image.tenants is not before.tenants:
                 connections.tenants_changed()
-            if deleted:
-                connections.users_deleted(deleted)
+            if ended:
+                connections.logins_ended(ended)
 
     def stop_listening(self) -> None:
         """Stop accepting connections; open ones continue."""

@@ -17,6 +17,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.tenant_deletion import delete_tenant
 from moldau.core.base.errors import ErrorCode
 from moldau.core.config.oauth_config import CALLBACK_HANDLER_KEY, UNSIGNED_HANDLER
+from moldau.core.config.sasl_config import END_WITH_CREDENTIAL
 from moldau.core.protocol import codec
 from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.framing import SIZE, parse_response_header, request_frame
@@ -88,6 +89,7 @@ def site(issuer: certificates.Site, ports: dict[str, int], tmp_path_factory: pyt
         "listener.name.claims.moldau.oauthbearer.tenant.claim.name": "team",
         "moldau.oauthbearer.tenant.claim.required": "false",
         "moldau.oauthbearer.password.users.allowed": "true",
+        END_WITH_CREDENTIAL: "false",
         "ssl.client.auth": "required",
         "ssl.principal.mapping.rules": r"RULE:^CN=(.*)@.*$/$1/,RULE:^CN=(.*)\.(.*)$/$1\/$2/",
         "moldau.ssl.tenant.mapping.rules": "RULE:^CN=.*@(.*)$/$1/",
@@ -207,7 +209,7 @@ def test_a_scram_exchange_does_not_pass_to_a_later_tenant(site: Site) -> None:
         assert said(wire, final_message(SHA256, PASSWORD, bare, first).encode()).error_code == FAILED
 
 
-def test_a_new_password_keeps_connections_and_tokens(site: Site) -> None:
+def test_a_new_password_can_keep_connections_and_tokens(site: Site) -> None:
     site.add_user("rita")
     with site.wire("rita") as wire, Wire(*site.listeners[0]) as delegate:
         issued = new_token(wire)

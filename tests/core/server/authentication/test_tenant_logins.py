@@ -18,6 +18,7 @@ from moldau.client.admin.acls import create_acls
 from moldau.client.admin.admin_client import Admin
 from moldau.core.base.errors import ErrorCode
 from moldau.core.config.oauth_config import CALLBACK_HANDLER_KEY, PASSWORD_USERS_KEY, UNSIGNED_HANDLER
+from moldau.core.config.sasl_config import END_WITH_CREDENTIAL
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
@@ -64,6 +65,7 @@ def ports() -> dict[str, int]:
 def site(folder: Path, ports: dict[str, int]) -> Iterator[Site]:
     settings = {
         **OAUTH,
+        END_WITH_CREDENTIAL: "false",  # a deleted user's sessions must also end without it
         **certificates.Site(folder).keys(),
         "listeners": ",".join(f"{name}://127.0.0.1:{port}" for name, port in {"SASL_PLAINTEXT": 0, **ports}.items()),
         "listener.security.protocol.map": "SASL_PLAINTEXT:SASL_PLAINTEXT,PREFIXED:SASL_PLAINTEXT,SSL:SSL,"

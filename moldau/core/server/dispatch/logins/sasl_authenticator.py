@@ -5,7 +5,7 @@ The connection's "gate" decides which APIs it accepts:
     gate shut (one ApiVersions, then only SASL) --authenticated--> gate open --session expired--> gate shut
 
 A session expires with its token, or after `connections.max.reauth.ms`. Clients re-authenticate on the same connection
-(KIP-368). As in Kafka, changing a password does not end open sessions.
+(KIP-368). `ended_logins.py` decides which sessions end when a password changes.
 
 A failure is reported after a delay, and then the connection is closed. An unknown user and a wrong password get the
 same response.
@@ -25,6 +25,7 @@ from moldau.core.config.sasl_config import PLAIN, SCRAM, SaslSettings
 from moldau.core.coordinators.pending_results import when_complete
 from moldau.core.metadata.features import METADATA_VERSION
 from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.image.verbatim_records import VerbatimKey
 from moldau.core.metadata.security import delegation_tokens, scram
 from moldau.core.server.dispatch.logins import login_events
 from moldau.core.server.dispatch.logins.deleted_tenants import leftover_problem
@@ -89,6 +90,9 @@ class SaslAuthenticator:
         # A login may use a credential from uncommitted metadata. That credential is kept here, to check later whether
         # it has changed.
         self._provisional: tuple[ScramMechanism, ScramCredential] | None = None
+        # The keys in the committed metadata of two SCRAM credentials: the session's, and that of the latest exchange.
+        self._session_key: VerbatimKey | None = None
+        self._exchange_key: VerbatimKey | None = None
         self._authenticated_ms = 0
         self._renewable_from_ms = 0
         self._session_ms = 0  # session lifetime, counted from authentication; 0: unlimited
@@ -147,6 +151,11 @@ class SaslAuthenticator:
     @property
     def by_token(self) -> bool:
         return self.dialogue.by_token
+
+    @property
+    def credential_keys(self) -> tuple[VerbatimKey | None, ...]:
+        """The keys of the stored credentials on which the session and an unfinished SCRAM exchange rely."""
+        return self._session_key, self._exchange_key
 
     @property
     def is_external(self) -> bool:
@@ -223,6 +232,7 @@ class SaslAuthenticator:
         if self.dialogue.state is not SaslState.DONE:
             return answer, 0
         self.raw_tokens = False
+        self._session_key = self._exchange_key
         # Build a new string at each login, to invalidate the ACL caches: the user's groups may have changed. The caches
         # compare the principal with `is`.
         self._ctx.principal = f"User:{self.dialogue.user}"
@@ -367,11 +377,13 @@ class SaslAuthenticator:
                 image = self._credentials(name)
                 credential = scram.find(image, name, mechanism)
                 self._provisional = None if credential is None or image is self._ctx.image else (mechanism, credential)
+                self._exchange_key = None if self._provisional else (scram.KIND, name, int(mechanism))
                 return (
                     ScramLookupResult(None, like=scram.any_credential(image, mechanism))
                     if credential is None
                     else ScramLookupResult(credential, name)
                 )
+            self._exchange_key = (delegation_tokens.KIND, name)
             tokens = self._logins.tokens
             return ScramLookupResult(None) if tokens is None else tokens.known(self._ctx.image, name, mechanism)
 

@@ -39,6 +39,7 @@ BROKER_SETTINGS = frozenset(
     default.replication.factor min.insync.replicas unclean.leader.election.enable moldau.durability
     message.max.bytes fetch.max.bytes socket.request.max.bytes max.request.partition.size.limit compression.type
     connections.max.idle.ms connections.max.reauth.ms authorizer.class.name moldau.remote.delete.delay.ms
+    moldau.sasl.max.failures.per.ip moldau.sasl.sessions.end.with.credential
     log.cleanup.policy log.retention.bytes log.retention.hours log.retention.minutes log.retention.ms
     log.roll.hours log.roll.ms log.segment.bytes log.cleaner.enable log.cleaner.delete.retention.ms
     log.cleaner.max.compaction.lag.ms log.cleaner.min.compaction.lag.ms log.cleaner.min.cleanable.ratio
