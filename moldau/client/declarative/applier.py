@@ -1,9 +1,7 @@
-"""Applies a plan's changes in dependency order, and reads or generates passwords without showing them."""
+"""Applies a plan's changes in dependency order."""
 
 from __future__ import annotations
 
-import os
-import secrets
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
@@ -32,7 +30,6 @@ from moldau.client.declarative.items import (
     TENANT_SETTING,
     TOPIC,
     USER,
-    InvalidDeclaration,
     ItemKey,
     PasswordSource,
     PlanRejected,
@@ -41,7 +38,9 @@ from moldau.client.declarative.items import (
 from moldau.client.declarative.ledger import Ledger
 from moldau.client.declarative.mirror_changes import change_mirrors, check_mirrors
 from moldau.client.declarative.native_format import DEFAULT_ENTITY, MECHANISMS, entity_of
-from moldau.client.declarative.planner import CREATE, DELETE, PARENTS, PlannedChange
+from moldau.client.declarative.password_check import passwords_to_keep
+from moldau.client.declarative.password_sources import password
+from moldau.client.declarative.planner import CHANGE, CREATE, DELETE, PARENTS, PlannedChange
 from moldau.client.declarative.tenant_changes import (
     change_shares,
     change_tenant,
@@ -56,12 +55,8 @@ from moldau.client.errors import suppress_codes
 from moldau.client.grouping import grouped
 from moldau.core.base.batching import batched
 from moldau.core.base.errors import ErrorCode, KafkaError
-from moldau.core.base.syncs import sync_file
-from moldau.core.base.text import decode_text
 from moldau.security import acl_text
 from moldau.security.acl import AclFilter
-
-PASSWORD_BYTES = 24
 
 # These errors reject only one topic, so validation continues with the other topics.
 _TOPIC_ERRORS = frozenset(
@@ -224,7 +219,10 @@ class Applier:
 
     def _users(self, changes: Sequence[PlannedChange]) -> None:
         """Set the passwords of new or changed users, and delete the credentials of pruned users."""
+        kept = passwords_to_keep(self._connection, {item.key: item.value for item in changes if item.sign == CHANGE})
         for change in changes:
+            if change.key in kept:
+                continue
             name = change.key.name
             mechanism = MECHANISMS[change.key.part]
             if isinstance(change.value, PasswordSource):
@@ -271,41 +269,3 @@ def _steps(changes: Sequence[PlannedChange]) -> list[list[PlannedChange]]:
     if changes and changes[0].key.kind not in (TOPIC, SETTING, GROUP_SETTING, TENANT, TENANT_SETTING):
         return list(batched(changes, 100))
     return list(grouped((change.key.name, change) for change in changes).values())
-
-
-def password(source: PasswordSource, *, dry: bool = False) -> str:
-    """Read a password from its source, or generate one.
-
-    A generated password is saved in a file that only the owner can read.
-
-    Raise InvalidDeclaration if the password is not available. With `dry`, no file is generated.
-    """
-    if source.text:
-        return source.text
-    if source.variable:
-        text = os.environ.get(source.variable, "")
-        if not text:
-            raise InvalidDeclaration(f"the password variable {source.variable} is not set")
-        return text
-    path = source.file or source.made
-    if source.made and not os.path.exists(path):
-        if dry:
-            return ""
-        return _generate_password(path)
-    try:
-        with open(path, "rb") as file:
-            text = decode_text(file.read(), path).partition("\n")[0]
-    except OSError as error:
-        raise InvalidDeclaration(f"cannot read the password file {path}: {error.strerror}") from None
-    if not text:
-        raise InvalidDeclaration(f"the first line of the password file {path} is empty")
-    return text
-
-
-def _generate_password(path: str) -> str:
-    generated = secrets.token_urlsafe(PASSWORD_BYTES)
-    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
-        file.write(f"{generated}\n")
-        file.flush()
-        sync_file(file.fileno())
-    return generated

@@ -13,8 +13,8 @@ from functools import cache
 from moldau.client.admin.configs import describe_broker_configs
 from moldau.client.admin.tenancy import own_tenant
 from moldau.client.config import Connection
-from moldau.client.declarative.applier import password
 from moldau.client.declarative.items import InvalidDeclaration, ItemKey, ItemValue, PasswordSource
+from moldau.client.declarative.password_sources import password
 from moldau.client.grouping import grouped
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.net.sasl_mechanisms import is_wrong_password
@@ -23,6 +23,7 @@ from moldau.security.errors import LoginFailed
 from moldau.security.tenants.tenant import USER_SEPARATOR
 
 CLIENT_ID = "moldau-password-check"  # distinguishes these logins in the audit log
+END_WITH_CREDENTIAL = "moldau.sasl.sessions.end.with.credential"
 FAILURE_LIMIT = "moldau.sasl.max.failures.per.ip"
 LISTED_MAX = 5
 
@@ -37,8 +38,7 @@ def password_warnings(
     changed: list[str] = []
     confirmed: set[str] = set()
     unchecked: dict[str, str] = {}  # the reason, by user
-    uses_sasl = connection.settings.get("security.protocol", "").lower().startswith("sasl")
-    obstacle = "" if uses_sasl else "this connection does not use SASL"
+    obstacle = "" if _uses_sasl(connection) else "this connection does not use SASL"
     user_prefix = cache(lambda: _user_prefix(connection))
     for key, source in wanted.items():
         if not (isinstance(source, PasswordSource) and source.known and key in current) or key.name in changed:
@@ -64,6 +64,28 @@ def password_warnings(
         listed = ", ".join(names[:LISTED_MAX]) + (", ..." if len(names) > LISTED_MAX else "")
         lines.append(f"note: the password of {listed} is kept without a check ({reason}). If it has changed, {remedy}")
     return lines
+
+
+def passwords_to_keep(connection: Connection, wanted: Mapping[ItemKey, ItemValue | None]) -> set[ItemKey]:
+    """Return the users that already have their declared password, if setting it again would disconnect their clients.
+
+    No password is checked if failed logins could get this address blocked.
+    """
+    if not wanted or not _uses_sasl(connection):
+        return set()
+    if _login_settings(connection) != {END_WITH_CREDENTIAL: "true", FAILURE_LIMIT: "0"}:
+        return set()
+    prefix = _user_prefix(connection)
+    kept = set()
+    for key, source in wanted.items():
+        with suppress(MoldauError, OSError):  # a password that cannot be checked is set again
+            if isinstance(source, PasswordSource) and _is_accepted(connection, prefix, key, source):
+                kept.add(key)
+    return kept
+
+
+def _uses_sasl(connection: Connection) -> bool:
+    return connection.settings.get("security.protocol", "").lower().startswith("sasl")
 
 
 def _user_prefix(connection: Connection) -> str:
@@ -97,7 +119,12 @@ def _is_accepted(connection: Connection, prefix: str, user: ItemKey, source: Pas
 
 def _limits_failed_logins(connection: Connection) -> bool:
     """Return whether the brokers are known to block an address after several failed logins."""
+    return _login_settings(connection).get(FAILURE_LIMIT) not in (None, "0")
+
+
+def _login_settings(connection: Connection) -> dict[str, str | None]:
+    """Return a broker's settings about failed and ended logins, or nothing if it does not show them."""
     with suppress(MoldauError), BrokerPool(connection) as brokers:
-        configs = describe_broker_configs(brokers, min(brokers.nodes()), [FAILURE_LIMIT])
-        return any(config.value not in (None, "0") for config in configs)
-    return False
+        configs = describe_broker_configs(brokers, min(brokers.nodes()), [END_WITH_CREDENTIAL, FAILURE_LIMIT])
+        return {config.name: config.value for config in configs}
+    return {}

@@ -12,7 +12,7 @@ import pytest
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectorStatus
-from moldau.client.declarative.applier import Applier, password
+from moldau.client.declarative.applier import Applier
 from moldau.client.declarative.current_state import current_state
 from moldau.client.declarative.items import (
     KINDS,
@@ -24,6 +24,7 @@ from moldau.client.declarative.items import (
     TopicSize,
 )
 from moldau.client.declarative.ledger import Ledger
+from moldau.client.declarative.password_sources import password
 from moldau.client.declarative.planner import plan
 
 

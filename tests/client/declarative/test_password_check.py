@@ -10,8 +10,10 @@ from moldau.cli.platform import up as up_command
 from moldau.cli.platform.resources import apply_resources
 from moldau.client.admin.tenants import suspend_tenant
 from moldau.client.config import Connection
+from moldau.core.config.sasl_config import END_WITH_CREDENTIAL
+from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from tests.support.brokers.in_process import InProcessBroker
-from tests.support.tenants import ROOT, tenant_broker
+from tests.support.tenants import PASSWORD, ROOT, tenant_broker
 
 pytestmark = pytest.mark.slow
 STILL_VALID = "user ann: the declared password has changed, but the old password is still valid"
@@ -61,6 +63,20 @@ def test_up_warns_without_getting_its_address_blocked(tmp_path, monkeypatch):
         assert "bob, eve is kept without a check" in printed
         up(site.root, f"{users}[up]\nnew.passwords = true")
         assert up(site.root, users) == ""
+
+
+@pytest.mark.parametrize(("operator", "prefix"), [(ROOT, ""), ("red/admin", "red/")])
+def test_only_a_password_that_differs_is_set_again(operator, prefix, tmp_path, monkeypatch):
+    monkeypatch.setenv("SECRET", PASSWORD)
+    text = declared("ann") + "[up]\nnew.passwords = true"
+    with tenant_broker(tmp_path / "data", {END_WITH_CREDENTIAL: "true"}, ["red"]) as site:
+        up(site.connection(operator), text)
+        with site.wire(f"{prefix}ann") as session:
+            up(site.connection(operator), text)
+            assert session.call(MetadataRequest(topics=[]), MetadataResponse, 12).brokers
+            monkeypatch.setenv("SECRET", "renewed")
+            up(site.connection(operator), text)
+            assert session.closed_by_broker()
 
 
 def test_a_password_that_cannot_be_checked_is_not_called_changed(tmp_path, monkeypatch):
