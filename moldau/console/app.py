@@ -26,7 +26,7 @@ from moldau.console.auth.request_guard import RequestGuard
 from moldau.console.auth.sessions import BrowserSession, ClusterLogin
 from moldau.console.auth.single_sign_on import CALLBACK_PATH
 from moldau.console.errors import PageError, describe_error
-from moldau.console.monitoring.poller import poll_until, renew_until
+from moldau.console.monitoring.poller import confirm_until, poll_until, renew_until
 from moldau.console.page import ConsolePage, PageContext, PageHandler
 from moldau.console.site import Site
 from moldau.core.base.errors import MoldauError
@@ -65,6 +65,7 @@ def build(site: Site, pages: Sequence[ConsolePage]) -> RequestGuard:
     async def lifespan(_: Starlette) -> AsyncIterator[None]:
         stopped = Event()
         Thread(target=poll_until, args=(stopped, site), name="observing", daemon=True).start()
+        Thread(target=confirm_until, args=(stopped, site), name="confirming", daemon=True).start()
         if site.sign_on:
             Thread(target=renew_until, args=(stopped, site), name="renewing", daemon=True).start()
         try:

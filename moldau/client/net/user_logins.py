@@ -9,10 +9,12 @@ from dataclasses import replace
 
 from moldau.client.config import Connection
 from moldau.client.errors import LoginFailed
+from moldau.client.net.authentication import mechanism_of
 from moldau.client.net.sasl_mechanisms import PASSWORD_MECHANISMS, accepted_mechanisms, most_specific, without_login
 from moldau.core.base.errors import KafkaError, MoldauError
 
 TOKEN = "OAUTHBEARER"
+PASSWORD_CHANGED = "the password was changed, or the user was deleted"
 
 
 class LoginTarget:
@@ -83,6 +85,11 @@ def first_accepted(candidates: Sequence[Connection]) -> Connection:
         else:
             return connection
     raise most_specific(rejections)
+
+
+def has_password(connection: Connection) -> bool:
+    """Return whether a connection logs in with a user name and a password."""
+    return mechanism_of(connection.settings) in PASSWORD_MECHANISMS
 
 
 def subject_of(token: str) -> str:

@@ -26,7 +26,8 @@ from moldau.client.config import Connection
 from moldau.client.errors import SignOnFailed, Unreachable
 from moldau.client.net.authentication import for_librdkafka
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.client.net.user_logins import LoginTarget
+from moldau.client.net.sasl_mechanisms import is_wrong_password
+from moldau.client.net.user_logins import PASSWORD_CHANGED, LoginTarget
 from moldau.client.oidc.model import CodeRequest
 from moldau.console.auth.cache import CachedValue, Clock, RefreshingCache
 from moldau.console.auth.token_renewal import TokenRenewal
@@ -91,6 +92,14 @@ class ClusterLogin:
         if tenant != self.tenant:  # the cached data, masking rules and services belong to the old tenant
             raise SignOnFailed("your tenant has changed")
         self._settings["sasl.password"] = token
+
+    def confirm(self) -> None:
+        """Use a pooled broker connection. If the broker has closed it, log in again, and raise any error of that login.
+
+        So the session ends exactly if the broker ends the sessions of a changed password.
+        """
+        with self.brokers() as brokers:
+            brokers.any.versions()
 
     @property
     def _secret(self) -> str | None:
@@ -259,11 +268,24 @@ class BrowserSessions:
             status, reason = describe_error(error) or (500, "")
             if status != 401:
                 raise
-            with self._lock:
-                for session in self._sessions.values():
-                    if session.logins.get(login.target.name) is login:
-                        self.log_out(session, login.target)
-                        session.notices.append(("bad", f"You were logged out: {reason}"))
+            self._end_login(login, reason)
+
+    def confirm(self, login: ClusterLogin) -> None:
+        """Log the user out if the broker rejects the login's password. Raise MoldauError for any other failure."""
+        try:
+            login.confirm()
+        except MoldauError as error:
+            if not is_wrong_password(error):
+                raise
+            self._end_login(login, PASSWORD_CHANGED)
+
+    def _end_login(self, login: ClusterLogin, reason: str) -> None:
+        """Log a user out, and show the reason on the session's next page."""
+        with self._lock:
+            for session in self._sessions.values():
+                if session.logins.get(login.target.name) is login:
+                    self.log_out(session, login.target)
+                    session.notices.append(("bad", f"You were logged out: {reason}"))
 
     def anonymous_login(self, target: LoginTarget) -> ClusterLogin:
         """Return the shared anonymous login for a cluster without authentication."""

@@ -1,6 +1,6 @@
 """Polls clusters in the background for every active login, so that trends and health exist when a page is opened.
 
-Access tokens are refreshed in a second thread, so that slow polls do not delay them.
+Access tokens are refreshed and passwords are confirmed in threads of their own, so that slow polls do not delay them.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ import logging
 from itertools import count
 from threading import Event
 
+from moldau.client.net.user_logins import has_password
 from moldau.console.monitoring.cluster_monitor import latest_snapshot, monitor_of
 from moldau.console.monitoring.pipeline import login_pipeline
 from moldau.console.site import Site
@@ -17,6 +18,7 @@ from moldau.core.base.memory import release_unused_memory
 EVERY_S = 10.0
 POLLS_PER_CLEANUP = 3
 RENEW_EVERY_S = 1.0
+CONFIRM_EVERY_S = 10.0
 log = logging.getLogger("moldau.console")
 
 
@@ -36,6 +38,21 @@ def renew_until(stopped: Event, site: Site) -> None:
     """Refresh access tokens until `stopped` is set. A live tail needs this, because it sends no further requests."""
     while not stopped.wait(RENEW_EVERY_S):
         _renew_logins(site)
+
+
+def confirm_until(stopped: Event, site: Site) -> None:
+    """End the logins whose password has changed, also if they send no request, until `stopped` is set."""
+    while not stopped.wait(CONFIRM_EVERY_S):
+        _confirm_logins(site)
+
+
+def _confirm_logins(site: Site) -> None:
+    for login in site.sessions.logins():
+        try:
+            if has_password(login.connection) and not login.ended.is_set():
+                site.sessions.confirm(login)
+        except Exception as error:  # noqa: BLE001 - an unreachable cluster must not stop the thread
+            log.debug("cannot confirm a login to %s: %s", login.target.name, error)
 
 
 def _renew_logins(site: Site) -> None:

@@ -7,11 +7,15 @@ from pathlib import Path
 
 import pytest
 
+from moldau.client.admin import users
 from moldau.client.config import Connection
 from moldau.client.net.user_logins import LoginTarget
 from moldau.console.auth.sessions import SESSIONS_MAX, STREAMS_MAX, BrowserSessions, ClusterLogin
+from moldau.core.config.sasl_config import END_WITH_CREDENTIAL
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.security.certificates import OURS, authority, issued
+from tests.support.security.sasl_logins import SHA256
+from tests.support.tenants import tenant_broker
 
 TARGET = LoginTarget("here", Connection.build("localhost:1", ""))
 
@@ -52,6 +56,24 @@ def test_a_login_changes_the_sessions_secrets() -> None:
     assert kept.find(before[0]) is None
     assert not session.has_csrf(before[1])
     assert session.has_csrf(session.csrf)
+
+
+@pytest.mark.parametrize("ends", [True, False])
+def test_a_session_ends_if_the_broker_ends_the_sessions_of_its_changed_password(tmp_path: Path, ends: bool) -> None:
+    with tenant_broker(tmp_path, {END_WITH_CREDENTIAL: str(ends).lower()}, ()) as site:
+        site.add_user("ann")
+        kept = sessions(Clock())
+        session = kept.begin()
+        login = kept.log_in(session, LoginTarget("here", site.root), site.connection("ann"), "ann")
+        kept.confirm(login)
+        site.add_user("ann")  # sets the same password again
+        kept.confirm(login)
+        assert not login.ended.is_set()
+        users.set_password(site.root, "ann", "another", [SHA256])
+        kept.confirm(login)
+        assert login.ended.is_set() == ends == (not session.logins)
+        assert ("the password was changed" in str(session.notices)) == ends
+        kept.close()
 
 
 def test_users_share_nothing() -> None:
