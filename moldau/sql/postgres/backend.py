@@ -11,8 +11,9 @@ from typing import Any, NamedTuple
 import msgspec
 
 from moldau.client.errors import LoginFailed, Unreachable
-from moldau.client.net.user_logins import LoginTarget, first_accepted
+from moldau.client.net.user_logins import TOKEN, LoginTarget, first_accepted, has_password, subject_of
 from moldau.core.base.errors import ConfigError, KafkaError
+from moldau.core.net.access_token import expiry_of
 from moldau.serialization.masks.resolver import ServerMasks
 from moldau.serialization.masks.rules import MaskingRules
 from moldau.sql.errors import ClusterError, LimitExceeded, QueryCancelled, QueryError
@@ -22,6 +23,7 @@ from moldau.sql.service.limits import SqlLimits
 from moldau.sql.service.logins import QueryLogin
 from moldau.sql.service.queries import QueryService
 
+TOKEN_EXPIRED = "the access token has expired; connect with a new one, such as that of `moldau login --print-token`"
 _HANDLER = "moldau.sql.postgres.query_child:PostgresHandler"
 _NO_MESSAGES = memoryview(b"")
 _ERRORS = {error.__name__: error for error in (ClusterError, LimitExceeded, QueryCancelled)}
@@ -127,16 +129,31 @@ class Backend:
         return False
 
     def log_in(self, user: str, password: str) -> QueryLogin:
-        """Check a user's password at the broker. Raise LoginFailed if it is wrong, or Unreachable."""
-        connection = self._target.connection
-        if self.needs_password():
-            if not user or not password:
-                raise LoginFailed("a name and a password are needed")
-            try:
-                connection = first_accepted(self._target.with_password(user, password))
-            except KafkaError as error:
-                raise LoginFailed(error.message) from None
-        return QueryLogin(connection, user, self._target.registry)
+        """Check a user's password or access token at the broker. Raise LoginFailed if it is wrong, or Unreachable.
+
+        With a token, the login is named after the token's subject. The broker does not check the name in `user`.
+        """
+        target = self._target
+        if not self.needs_password():
+            return QueryLogin(target.connection, user, target.registry)
+        if not user or not password:
+            raise LoginFailed("a name and a password are needed")
+        expires_s = expiry_of(password) if TOKEN in target.mechanisms() else 0
+        # The broker tolerates a token that has just expired, but this session would end at once.
+        is_token = expires_s > time.time()
+        tokens = [target.with_token(password)] if is_token else []
+        try:
+            connection = first_accepted([*tokens, *target.with_password(user, password)])
+        except (KafkaError, LoginFailed) as error:
+            if expires_s and not is_token:
+                raise LoginFailed(TOKEN_EXPIRED) from None
+            reason = error.message if isinstance(error, KafkaError) else str(error)
+            raise LoginFailed(f"the broker rejected the access token: {reason}" if is_token else reason) from None
+        return QueryLogin(connection, user if has_password(connection) else subject_of(password), target.registry)
+
+    def log_out(self, login: QueryLogin) -> None:
+        """End the query processes of a login that has ended."""
+        self._service.log_out(login)
 
     def tenant_of(self, login: QueryLogin) -> str:
         """Ask the broker for a user's tenant. Return "" if the user has none."""

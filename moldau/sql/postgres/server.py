@@ -15,6 +15,7 @@ from threading import Event, Lock, Thread
 
 from moldau.core.base.errors import MoldauError
 from moldau.sql.postgres.backend import Backend
+from moldau.sql.postgres.ended_logins import LoginWatch
 from moldau.sql.postgres.protocol.channel import Channel
 from moldau.sql.postgres.protocol.connection import Connection
 from moldau.sql.postgres.protocol.errors import PostgresError, SqlState
@@ -56,6 +57,9 @@ class PostgresServer:
 
     def serve(self) -> None:
         """Accept clients until `stop` is called. Then disconnect all clients, and wait for their threads."""
+        watch = LoginWatch(self._runners, self._backend)
+        for loop in (watch.watch_tokens, watch.watch_passwords):
+            Thread(target=loop, args=(self._stopped,), name="sql logins", daemon=True).start()
         self._listener.settimeout(_POLL_S)
         while not self._stopped.is_set():
             try:

@@ -12,9 +12,11 @@ from dataclasses import dataclass, field
 
 from moldau.client.admin.tenancy import own_tenant
 from moldau.client.config import Connection, split_address
+from moldau.client.net.authentication import mechanism_of
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.net.http_client import parse_base_url
 from moldau.client.net.tls_files import inline_pem_files, tls_files, with_current_pem
+from moldau.client.net.user_logins import TOKEN
 from moldau.client.pipeline.failed_feeds import FEEDS_DIR
 from moldau.sql.service.sandbox import Access
 
@@ -50,13 +52,19 @@ class QueryLogin:
     """
 
     def __init__(self, connection: Connection, user: str, registry: str = "", programs: Sequence[str] = ()) -> None:
-        self._user = user
+        self.user = user
         self.latest: ProcessLogin | None = None
-        self._connection = connection
+        self.connection = connection
         self._registry = registry
         self._due_s = 0.0
         self._ports = {_DNS_PORT, *(parse_base_url(url, "an address").port for url in (registry, *programs) if url)}
         self._ports.update(split_address(server)[1] for server in connection.bootstrap.split(","))
+
+    @property
+    def token(self) -> str:
+        """The access token with which the user logs in, or ""."""
+        settings = self.connection.settings
+        return settings.get("sasl.password", "") if mechanism_of(settings) == TOKEN else ""
 
     def checked(self, now_s: Callable[[], float] = time.monotonic) -> ProcessLogin:
         """Return the login for a query process. Log in at the broker again if the last check is RECHECK_S old.
@@ -64,7 +72,7 @@ class QueryLogin:
         A query process keeps its broker connections open. Without this check, a changed password would keep working.
         Raise LoginFailed or KafkaError if the broker rejects the login, and Unreachable if no broker responds.
         """
-        connection = self._connection
+        connection = self.connection
         password = connection.settings.get("sasl.password")  # it changes when the console refreshes an access token
         if self.latest is None or now_s() >= self._due_s or self.latest.settings.get("sasl.password") != password:
             with BrokerPool(connection) as brokers:
@@ -72,7 +80,7 @@ class QueryLogin:
                 tenant = self.latest.tenant if self.latest else own_tenant(brokers)
             settings = with_current_pem(connection.settings)
             self.latest = ProcessLogin(
-                self._user,
+                self.user,
                 connection.bootstrap,
                 settings,
                 connection.timeout_s,
@@ -85,7 +93,7 @@ class QueryLogin:
 
     def _access(self) -> Access:
         """Return the files and ports that the user's query process needs, besides Python's libraries."""
-        settings = self._connection.settings
+        settings = self.connection.settings
         system_cas = ssl.get_default_verify_paths()
         # Leave out a properties file with inline certificates, because it may also hold the operator's password.
         certificates = set(tls_files(settings)) - set(inline_pem_files(settings).values())

@@ -6,12 +6,14 @@ import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
+from types import SimpleNamespace
 
 import psycopg
 import pytest
 from psycopg import errors
 from psycopg.pq import TransactionStatus
 
+from moldau.client.config import Connection
 from moldau.client.errors import LoginFailed
 from moldau.sql.errors import QueryCancelled, QueryError
 from moldau.sql.postgres.backend import Rows, SessionRequests
@@ -43,13 +45,13 @@ class FakeBackend:
         self.logins.append((user, password))
         if password != self.password:
             raise LoginFailed("wrong password")
-        return password
+        return SimpleNamespace(user=user, password=password, token="", connection=Connection("", {}))
 
     def tenant_of(self, _login):
         return self.logins[-1][0].rpartition("/")[0]
 
     def confirm(self, login):
-        if login != self.password:
+        if login.password != self.password:
             raise LoginFailed("wrong password")
 
     def run(self, login, job, is_cancelled, timeout_s):

@@ -90,16 +90,15 @@ class JobRunner:
             query=self._query,
         )
 
-    def terminate(self) -> None:
-        """End this session. Any thread may call this method."""
-        self._channel.end("terminating connection due to pg_terminate_backend")
+    def terminate(self, reason: str) -> None:
+        """End this session, and tell the client why. Any thread may call this method."""
+        self._channel.end(reason)
 
     def _is_cancelled(self) -> bool:
         return self.cancelled.is_set() or self._channel.is_disconnected()
 
     def _runners_of_user(self) -> list[JobRunner]:
-        identity = (self.client.tenant, self.client.user)
-        return [runner for runner in self._all_runners() if (runner.client.tenant, runner.client.user) == identity]
+        return [runner for runner in self._all_runners() if runner.client.identity == self.client.identity]
 
     def _signal(self, call: re.Match[str], job: Job) -> Rows:
         """Describe or run a statement that matches `_SIGNAL`."""
@@ -127,6 +126,6 @@ class JobRunner:
             self.transaction.set(name, value, is_local=True)
         for runner in self._runners_of_user():
             if runner.pid in requests.terminated_pids:
-                runner.terminate()
+                runner.terminate("terminating connection due to pg_terminate_backend")
             elif runner.pid in requests.cancelled_pids:
                 runner.cancelled.set()

@@ -20,6 +20,7 @@ _GSS_REQUEST = 80877104
 ALPN_PROTOCOL = "postgresql"
 _VERSION_3_0 = 3 << 16
 _MESSAGE_BYTES_MAX = 10_000
+_PASSWORD_BYTES_MAX = 65_535  # as in PostgreSQL; an access token with many groups is long
 
 
 class Client(NamedTuple):
@@ -29,6 +30,14 @@ class Client(NamedTuple):
     login: QueryLogin
     settings: dict[str, str]
     tenant: str
+
+    @property
+    def identity(self) -> tuple[str, str, str]:
+        """What the sessions that may see and end each other have in common.
+
+        Only the broker knows which user a token stands for. So sessions with a token must have the same token.
+        """
+        return self.tenant, self.user, self.login.token
 
     @property
     def owner(self) -> str:
@@ -57,7 +66,7 @@ def negotiate_encryption(channel: Channel, tls: Callable[[], ssl.SSLContext] | N
 
 
 def log_in(channel: Channel, version: int, startup: Fields, backend: Backend, defaults: dict[str, str]) -> Client:
-    """Read a StartupMessage, and check the user's password if the cluster has logins. Raise MoldauError on failure."""
+    """Read a StartupMessage, and check the credentials if the cluster has logins. Raise MoldauError on failure."""
     if version >> 16 != 3:
         raise PostgresError(SqlState.NOT_SUPPORTED, "only version 3 of the protocol is supported")
     parameters = {name: startup.text() for name in iter(startup.text, "")}
@@ -72,10 +81,10 @@ def log_in(channel: Channel, version: int, startup: Fields, backend: Backend, de
         raise PostgresError(SqlState.NOT_SUPPORTED, "replication is not supported; read the topics with a consumer")
     chosen = _parse_options(parameters.pop("options", ""))
     chosen |= {name.lower(): value for name, value in parameters.items() if name not in extensions}
-    settings = defaults | {"session_authorization": user}
+    settings = defaults | {"session_authorization": login.user}
     for name, value in chosen.items():
         settings[name] = checked_value(name, value, settings)
-    return Client(user, login, settings, backend.tenant_of(login))
+    return Client(login.user, login, settings, backend.tenant_of(login))
 
 
 def _ask_password(channel: Channel) -> str:
@@ -86,7 +95,7 @@ def _ask_password(channel: Channel) -> str:
     channel.flush()
     if channel.receive(1) != b"p":
         raise PostgresError(SqlState.PROTOCOL_VIOLATION, "expected a password")
-    return channel.receive_fields(_MESSAGE_BYTES_MAX).text()
+    return channel.receive_fields(_PASSWORD_BYTES_MAX).text()
 
 
 def _parse_options(options: str) -> dict[str, str]:
