@@ -150,6 +150,7 @@ def connection_options_without_x(command: Callable[..., Any], *, finds_platform:
         **kwargs: Any,
     ) -> Any:
         """Build the connection from the options, run the command, and add causes and hints to its errors."""
+        from moldau.cli.common.login_watch import end_with_saved_login
         from moldau.client.config import Connection, follow_settings_file, from_java, properties_text
 
         validate_text_params(click.get_current_context())
@@ -177,6 +178,7 @@ def connection_options_without_x(command: Callable[..., Any], *, finds_platform:
         warn_of_overridden_profile("bootstrap", "MOLDAU_BOOTSTRAP", chosen.bootstrap)
         if finds_platform:
             connection = platform_connection(connection)
+        end_with_saved_login(connection)
         try:
             return command(*args, connection=connection, **kwargs)
         except Exception as error:

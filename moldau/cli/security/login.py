@@ -47,8 +47,13 @@ _HINT_TLS = "a TLS listener needs -X security.protocol=SASL_SSL, and a private C
     metavar="URL",
     help="The schema registry that gets your token.  [default: the profile's, or this folder's platform]",
 )
+@click.option(
+    "--print-token", is_flag=True, help="Do not log in, but print a valid access token of the selected login."
+)
 @deferred_connection_options
-def login(connection: Connection, save_as: str | None, registry_url: str | None, **flags: Any) -> None:
+def login(
+    connection: Connection, save_as: str | None, registry_url: str | None, print_token: bool, **flags: Any
+) -> None:
     """Log in at an OpenID Connect provider, by confirming a code in any browser.
 
     The login is saved as a profile, which becomes the current one. Commands then send your access token to the
@@ -58,12 +63,18 @@ def login(connection: Connection, save_as: str | None, registry_url: str | None,
     Examples:
       moldau login --issuer https://login.example.org --client-id moldau
       moldau login --profile sso
+      export PGPASSWORD=$(moldau login --print-token)
     """
     if registry_url:
         parse_base_url(registry_url, "--registry")
     params = click.get_current_context().params
     known = profile_files.all_profiles(Path.cwd())
     selected = params["profile"] or ("" if params["bootstrap"] else known.current)
+    if print_token:
+        if oidc_settings("--", flags, connection.settings) or save_as or registry_url:
+            raise CliError("--print-token does not log in", hint="log in without it first", code=Exit.USAGE)
+        click.echo(_required_login(known, selected).current_tokens().access_token)
+        return
     is_repeated = _is_login(known, selected)
     name = save_as or (selected if is_repeated else DEFAULT_NAME)
     if name in known.named and not _is_login(known, name):
@@ -97,13 +108,11 @@ def login(connection: Connection, save_as: str | None, registry_url: str | None,
 def logout(profile: str | None) -> None:
     """Delete the tokens of `moldau login`, and revoke the refresh token at the provider.
 
-    The profile remains, so that `moldau login` needs no options the next time.
+    Running commands that use the login end. The profile remains, so that `moldau login` needs no options the next time.
     """
     known = profile_files.all_profiles(Path.cwd())
     name = profile or known.current
-    if not _is_login(known, name):
-        raise CliError("no profile from `moldau login` is selected", hint="`moldau profile list`", code=Exit.NOT_FOUND)
-    _end(_login_file(name))
+    _end(_required_login(known, name))
     message(f"logged out of profile {name}")
 
 
@@ -152,6 +161,13 @@ def _save(name: str, connection: Connection, registry: str, saved: SavedLogin) -
     profiles = profile_files.read(profile_files.user_file())
     profile = Profile(connection.bootstrap, str(config), registry=registry)
     profile_files.write(profile_files.user_file(), Profiles(name, {**profiles.named, name: profile}))
+
+
+def _required_login(known: Profiles, name: str) -> LoginFile:
+    """Return the file of a profile's login. Raise CliError if the profile is not from `moldau login`."""
+    if not _is_login(known, name):
+        raise CliError("no profile from `moldau login` is selected", hint="`moldau profile list`", code=Exit.NOT_FOUND)
+    return _login_file(name)
 
 
 def _is_login(known: Profiles, name: str) -> bool:

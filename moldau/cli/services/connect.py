@@ -17,10 +17,10 @@ from urllib.parse import urlsplit
 import click
 
 from moldau.cli.common.errors import CliError, Exit, describe_error
+from moldau.cli.common.login_watch import end_on_tenant_change
 from moldau.cli.common.options import deferred_connection_options
 from moldau.cli.common.output import message
 from moldau.cli.common.part_log import start_part_log
-from moldau.cli.common.tenant_change import end_on_tenant_change
 from moldau.cli.services.connect_new import new
 from moldau.cli.services.connect_preview import preview, validated_connectors, worker_connection
 from moldau.cli.services.connect_verify import verify

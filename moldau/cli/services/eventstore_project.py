@@ -13,11 +13,11 @@ from datetime import UTC, datetime
 import click
 
 from moldau.cli.common.errors import TRACEBACK, CliError, Exit
+from moldau.cli.common.login_watch import end_on_tenant_change
 from moldau.cli.common.options import connection_options, option_group, output_option
 from moldau.cli.common.output import emit_rows, message
 from moldau.cli.common.part_log import start_part_log
 from moldau.cli.common.signals import run_until_signal
-from moldau.cli.common.tenant_change import end_on_tenant_change
 from moldau.cli.services.eventstore_subscriptions import find_store
 from moldau.cli.services.listener_options import listener_options
 from moldau.cli.services.user_objects import find_object

@@ -10,13 +10,13 @@ import click
 import msgspec
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
+from moldau.cli.common.login_watch import end_on_tenant_change
 from moldau.cli.common.option_kinds import repeated_option
 from moldau.cli.common.options import DEFAULT_BOOTSTRAP, connection_options, option_group, output_option
 from moldau.cli.common.output import emit_rows, message
 from moldau.cli.common.part_log import start_part_log
 from moldau.cli.common.platform_defaults import is_same_cluster, platform_use
 from moldau.cli.common.signals import run_until_signal
-from moldau.cli.common.tenant_change import end_on_tenant_change
 from moldau.cli.services.listener_options import listener_options
 from moldau.cli.services.user_objects import find_object
 from moldau.client.config import Connection, split_address

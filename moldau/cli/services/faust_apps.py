@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.login_watch import end_on_tenant_change
 from moldau.cli.common.options import DEFAULT_BOOTSTRAP
 from moldau.cli.common.output import message
 from moldau.cli.common.sql_files import is_sql_file
-from moldau.cli.common.tenant_change import end_on_tenant_change
 from moldau.cli.services.program_connection import program_connection
 from moldau.cli.services.user_objects import find_object
 

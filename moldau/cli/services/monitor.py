@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from moldau.cli.common.login_watch import end_on_tenant_change
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import message
 from moldau.cli.common.part_log import start_part_log
 from moldau.cli.common.part_options import part_address, part_option, watch_options
-from moldau.cli.common.tenant_change import end_on_tenant_change
 from moldau.worker.log_setup import set_up_logging
 
 if TYPE_CHECKING:

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 import click
 
 from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.login_watch import end_on_tenant_change
 from moldau.cli.common.option_kinds import limit_option, repeated_option
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import message
 from moldau.cli.common.part_log import start_part_log
-from moldau.cli.common.tenant_change import end_on_tenant_change
 from moldau.cli.services.listener_options import certificate_option
 from moldau.client.admin.propagation import retry_while
 from moldau.client.errors import NotListening

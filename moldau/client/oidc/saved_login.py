@@ -23,6 +23,8 @@ from moldau.core.net.access_token import ENDPOINT, AccessToken, access_token, is
 
 SUFFIX = ".login.json"
 
+_used_paths: set[Path] = set()  # the logins from which this process has taken a token
+
 
 @dataclass(frozen=True, slots=True)
 class SavedLogin:
@@ -101,5 +103,17 @@ def current_token(settings: Mapping[str, str]) -> AccessToken:
     """Return a client's access token, from a saved login or any source of `access_token`. Raise LoginFailed."""
     if not uses_saved_login(settings):
         return access_token(settings)
-    tokens = LoginFile(token_path(settings)).current_tokens()
+    path = token_path(settings)
+    tokens = LoginFile(path).current_tokens()
+    _used_paths.add(path)
     return AccessToken(tokens.access_token, tokens.expires_s)
+
+
+def confirm_if_used(settings: Mapping[str, str]) -> None:
+    """Raise LoginEnded if this process has used the saved login in `settings`, and that login has ended.
+
+    A process can have the settings without using the login. The console, for example, logs in only as its users. Raise
+    ProviderUnavailable if the token has expired and cannot be refreshed now.
+    """
+    if token_path(settings) in _used_paths:
+        current_token(settings)

@@ -1,14 +1,22 @@
 """`moldau login` and `moldau logout`, and the commands that use the login."""
 
 from contextlib import closing
+from dataclasses import replace
+from functools import partial
 
 import pytest
 
+from moldau.cli.common import login_watch
+from moldau.cli.common.errors import Exit
 from moldau.cli.common.registry_access import client_of
 from moldau.cli.common.rest_options import RestLogin
+from moldau.cli.common.signals import ShutdownGuard
+from moldau.cli.records import produce_consume
+from moldau.cli.records.record_reader import CliConsumer
+from moldau.client.oidc.saved_login import SUFFIX, LoginFile
 from moldau.core.net.http_client import HttpClient
 from tests.support.brokers.in_process import InProcessBroker
-from tests.support.cli.in_process import run_in_process
+from tests.support.cli.in_process import run_in_process, run_with_files
 from tests.support.security.certificates import Site
 from tests.support.security.scripted_provider import CLIENT_ID, ScriptedProvider, token_broker_settings
 from tests.support.security.token_issuer import key_set
@@ -57,6 +65,10 @@ def authorizations(monkeypatch):
     return received
 
 
+def saved_login(config_home):
+    return LoginFile(config_home / f"moldau/logins/sso{SUFFIX}")
+
+
 def test_commands_use_a_login_until_the_logout(moldau, login, provider, tmp_path):
     assert "confirm the code ABCD" in moldau(login)
     moldau("topic create orders")
@@ -68,6 +80,46 @@ def test_commands_use_a_login_until_the_logout(moldau, login, provider, tmp_path
     moldau("profile delete sso --yes")
     assert provider.refresh_tokens == set()
     assert [path for path in (tmp_path / "moldau/logins").iterdir() if path.read_text()] == []
+
+
+def test_the_printed_token_is_the_saved_one(moldau, login, tmp_path):
+    assert "no profile from `moldau login`" in moldau("login --print-token", fails=True)
+    assert "does not log in" in moldau(f"{login} --print-token", fails=True)
+    moldau(login)
+    assert moldau("login --print-token") == f"{saved_login(tmp_path).read().tokens.access_token}\n"
+    moldau("logout")
+    assert "you have logged out" in moldau("login --print-token", fails=True)
+
+
+@pytest.mark.parametrize("reason", ["you have logged out", "your login has ended"])
+def test_a_running_command_ends_with_its_login(moldau, login, provider, tmp_path, monkeypatch, reason):
+    file = saved_login(tmp_path)
+
+    def end_login():
+        if reason == "you have logged out":
+            file.take_tokens()
+        else:  # the provider has deleted the user, and a refresh is due
+            provider.refresh_tokens.clear()
+            saved = file.read()
+            file.save(replace(saved, tokens=replace(saved.tokens, issued_s=0)))
+
+    def end_when_reading(reader, *arguments, **options):
+        monkeypatch.setattr(CliConsumer, "store_offsets", store_offsets)
+        end_login()
+        return store_offsets(reader, *arguments, **options)
+
+    moldau(login)
+    moldau("topic create orders")
+    environment = {"XDG_CONFIG_HOME": str(tmp_path)}
+    assert run_with_files(["produce", "orders"], environment, b"one\n")[0] == 0
+    store_offsets = CliConsumer.store_offsets
+    monkeypatch.setattr(CliConsumer, "store_offsets", end_when_reading)
+    monkeypatch.setattr(login_watch, "CHECK_INTERVAL_S", 0.01)
+    # A slow machine must not make the command's guard end the test process.
+    monkeypatch.setattr(produce_consume, "ShutdownGuard", partial(ShutdownGuard, grace_s=60))
+    code, _, errors = run_with_files(["consume", "orders", "-o", "start"], environment)
+    assert code == Exit.DENIED
+    assert f"error: {reason}" in errors
 
 
 def test_a_logout_deletes_the_tokens_while_the_provider_is_down(moldau, login, provider):

@@ -16,7 +16,7 @@ from typing import Any
 import click
 import pytest
 
-from moldau.cli.common import tenant_change
+from moldau.cli.common import login_watch
 from moldau.client.admin.tenants import create_tenant
 from moldau.client.config import Connection, split_address
 from moldau.client.errors import TenantChanged
@@ -216,14 +216,14 @@ def test_librdkafka_ends_with_tokens_that_it_requests(site: Site, monkeypatch: p
 
 
 def test_a_server_is_stopped_and_fails(connection: Connection, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tenant_change, "CHECK_INTERVAL_S", 0.001)
+    monkeypatch.setattr(login_watch, "CHECK_INTERVAL_S", 0.001)
     file.write_text(unsigned(team="blue"))
     signals = []
 
     @click.command()
     def serve() -> None:
         with signal_handler(lambda number, _: signals.append(number), [signal.SIGTERM]):
-            tenant_change.end_on_tenant_change(connection)
+            login_watch.end_on_tenant_change(connection)
             wait_until(lambda: signals, "the server is asked to stop")
 
     with pytest.raises(TenantChanged, match=MOVED):

@@ -7,7 +7,7 @@ import pytest
 from moldau.client.connect_rest import ConnectClient
 from moldau.client.errors import LoginEnded, ProviderUnavailable
 from moldau.client.net.credentials import credentials
-from moldau.client.oidc.saved_login import SUFFIX, LoginFile, SavedLogin
+from moldau.client.oidc.saved_login import SUFFIX, LoginFile, SavedLogin, confirm_if_used, current_token
 from moldau.core.net.access_token import ENDPOINT
 from moldau.core.net.http_client import HttpClient, HttpResponse
 from moldau.serialization.registry_client import registry_client
@@ -54,6 +54,18 @@ def test_a_revoked_or_damaged_login_has_ended(provider, file):
     file.path.write_text("{")
     with pytest.raises(LoginEnded, match="cannot read"):
         file.current_tokens()
+
+
+def test_a_logout_concerns_only_a_process_that_has_used_the_login(file):
+    settings = {ENDPOINT: file.path.as_uri()}
+    login = file.take_tokens()
+    confirm_if_used(settings)
+    file.save(login)
+    current_token(settings)
+    confirm_if_used(settings)
+    file.take_tokens()
+    with pytest.raises(LoginEnded, match="logged out"):
+        confirm_if_used(settings)
 
 
 def test_http_clients_send_the_current_token_and_only_over_safe_connections(provider, file, monkeypatch):
