@@ -5,6 +5,8 @@ After a release, never edit its set here. A new row belongs in the next set.
 
 import pytest
 
+from moldau.cli.common.masking_options import masking_rules
+from moldau.cli.services.console import _logout_url_max
 from moldau.client.config import Connection
 from moldau.connect.runtime.config import validate_config
 from moldau.connect.runtime.worker_settings import WorkerSettings
@@ -26,8 +28,10 @@ OLD = {
         "moldau.oauthbearer.tenant.claim.required": False,
         "moldau.oauthbearer.password.users.allowed": True,
         "moldau.mirror.protect.local.tenants": False,
+        "moldau.sasl.sessions.end.with.credential": False,
     },
-    "SQL port": {"dialect": "duckdb"},
+    "SQL port": {"dialect": "duckdb", "follow-origins": False},
+    "console": {"follow-origins": False, "oidc-max-logout-url": 0},
     "stream program": {
         "moldau.dead.letters.timestamp": "record",
         "moldau.late.records": "drop",
@@ -36,7 +40,9 @@ OLD = {
         "moldau.await.quiet.partitions": True,
         "moldau.late.records.keep": False,
         "moldau.output.ahead.ms": 1 << 60,
+        "moldau.await.old.version": False,
     },
+    "Connector": {"moldau.masks.strict": False},
     "SinkConnector": {"moldau.revisions": "ignore"},
     "S3Sink": {"timestamp.extractor": "Wallclock"},
 }
@@ -50,8 +56,10 @@ PINNED = {
             "moldau.oauthbearer.tenant.claim.required": True,
             "moldau.oauthbearer.password.users.allowed": False,
             "moldau.mirror.protect.local.tenants": True,
+            "moldau.sasl.sessions.end.with.credential": True,
         },
-        "SQL port": {"dialect": "postgres"},
+        "SQL port": {"dialect": "postgres", "follow-origins": True},
+        "console": {"follow-origins": True, "oidc-max-logout-url": 2000},
         "stream program": {
             "moldau.dead.letters.timestamp": "failure",
             "moldau.late.records": "revise",
@@ -60,14 +68,16 @@ PINNED = {
             "moldau.await.quiet.partitions": False,
             "moldau.late.records.keep": True,
             "moldau.output.ahead.ms": 3_600_000,
+            "moldau.await.old.version": True,
         },
+        "Connector": {"moldau.masks.strict": True},
         "SinkConnector": {"moldau.revisions": "apply"},
         "S3Sink": {"timestamp.extractor": "Record"},
     },
 }
 
 
-def effective_settings(name):
+def effective_settings(name, masks):
     """Return all settings of each part that sets nothing, while the variable names the set."""
     given = load(options_of_node({}), flags={}, environment={VARIABLE: name}, files=(), mode={}).values
     broker = {key: row.default for key, row in options_of_node(given).items()}
@@ -77,7 +87,14 @@ def effective_settings(name):
     sink = config.make()
     return {
         "broker": broker,
-        "SQL port": {"dialect": DEFAULTS["moldau.dialect"]} | supplied_settings(name, Part.SQL_PORT),
+        "SQL port": {"dialect": DEFAULTS["moldau.dialect"]}
+        | supplied_settings(name, Part.SQL_PORT)
+        | {"follow-origins": masking_rules(masks, None, name, Part.SQL_PORT).follows_origins},
+        "console": {
+            "follow-origins": masking_rules(masks, None, name, Part.CONSOLE).follows_origins,
+            "oidc-max-logout-url": _logout_url_max(None) or 0,
+        },
+        "Connector": {"moldau.masks.strict": config.common.has_strict_masks},
         "stream program": {key: getattr(program, row.field) for key, row in table(StreamsConfig).items()},
         "SinkConnector": {"moldau.revisions": config.common.revisions},
         "S3Sink": {key: sink.settings[key] for key in declared(type(sink))},
@@ -85,12 +102,14 @@ def effective_settings(name):
 
 
 @pytest.mark.parametrize("name", ["", *SETS])
-def test_a_set_changes_exactly_its_pinned_settings(name, monkeypatch):
+def test_a_set_changes_exactly_its_pinned_settings(name, monkeypatch, tmp_path):
+    masks = tmp_path / "masks.toml"
+    masks.write_text('[[mask]]\ntopics = ["customers"]\nvalue = ["email"]\n')
     monkeypatch.setenv(VARIABLE, "")
-    without_set = effective_settings("")
+    without_set = effective_settings("", masks)
     monkeypatch.setenv(VARIABLE, name)
     expected = {part: settings | PINNED[name][part] for part, settings in without_set.items()}
-    assert effective_settings(name) == expected
+    assert effective_settings(name, masks) == expected
 
 
 def test_the_table_states_the_defaults_of_the_last_release():

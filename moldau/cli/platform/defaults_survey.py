@@ -15,6 +15,7 @@ from moldau.core.base.defaults import (
     NEW_DEFAULTS,
     NEWEST,
     SETTING,
+    STATE,
     VARIABLE,
     NewDefault,
     Part,
@@ -115,7 +116,7 @@ def _program(section: Mapping[str, str]) -> _Choices:
 
     program = program_of(section)
     if is_sql_file(program):
-        return _Choices([Part.PROGRAM], section.get(SETTING), [*section, *_sql_options(program), EVENT_TIME])
+        return _Choices([Part.PROGRAM], section.get(SETTING), [*section, *_sql_options(program), EVENT_TIME, STATE])
     if is_faust_app(program):
         return _Choices([], None, [])
     app = load(program)
@@ -123,6 +124,7 @@ def _program(section: Mapping[str, str]) -> _Choices:
     plan = app.plan()
     options = ["dead_letters"] if set(plan.dead_letters) - {plan.own_late_topic} else []
     options += [EVENT_TIME] if plan.operators or any(map(may_miss_records, plan.steps)) else []
+    options += [STATE] if plan.stages else []
     return _Choices([Part.PROGRAM], settings.get(SETTING), [*settings, *options])
 
 

@@ -93,10 +93,11 @@ def _read(
     document = _default_document() if path is None else read_document(path)
     # The SQL port gets the console's masking rules by default, even if this run leaves out the console.
     console = document.get("console")
-    masking = dict(overrides).get("console.masking", console.get("masking") if isinstance(console, dict) else None)
     has_port = "sql" in document or any(key.startswith("sql.") for key, _ in overrides)
-    if masking and has_port and isinstance(document.setdefault("sql", {}), dict):
-        document["sql"].setdefault("masking", masking)
+    for setting in ("masking", "follow-origins"):
+        value = dict(overrides).get(f"console.{setting}", console.get(setting) if isinstance(console, dict) else None)
+        if value not in (None, "") and has_port and isinstance(document.setdefault("sql", {}), dict):
+            document["sql"].setdefault(setting, value)
     unselected = other_sections(name, document, only) if only else []
     ignored = [*without, *unselected]
     # Skip each --set for a section that --only leaves out, because the --set would add that section again.

@@ -10,8 +10,9 @@ from urllib.parse import urlsplit
 import click
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
+from moldau.cli.common.masking_options import masking_options, masking_rules
 from moldau.cli.common.oidc_options import identity_provider, oidc_options, oidc_settings
-from moldau.cli.common.option_kinds import file_option, limit_option, repeated_option
+from moldau.cli.common.option_kinds import limit_option, repeated_option
 from moldau.cli.common.options import NumberRange, connection_options
 from moldau.cli.common.output import message
 from moldau.cli.common.part_log import start_part_log
@@ -52,7 +53,7 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
     metavar="N",
     help="Leave the ID token out of a logout URL with more characters; 0 never does.  [default: 0; in set 0.7: 2000]",
 )
-@file_option("--masking", help="A TOML file that lists record fields to hide.")
+@masking_options
 @limit_option("--idle", NumberRange(1, 1440), 30.0, "Session idle timeout in minutes.")
 @limit_option(
     "--max-characters",
@@ -116,8 +117,6 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
     from moldau.client.net.user_logins import LoginTarget
     from moldau.console.logs.limits import LogLimits
     from moldau.console.site import ConsoleOptions
-    from moldau.serialization.masks.rules import MaskingRules
-    from moldau.serialization.masks.rules import read as read_masking
     from moldau.sql.service.limits import SqlLimits
 
     if flags["with_parent"] and not signal_when_orphaned(flags["with_parent"]):
@@ -147,7 +146,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         provider=identity_provider(oidc) if oidc else None,
         logout_url_max=_logout_url_max(flags["oidc_max_logout_url"]),
         login_always=host not in _LOOPBACK,
-        masking=read_masking(masking) if masking else MaskingRules(),
+        masking=masking_rules(masking, flags["follow_origins"], chosen_set(), Part.CONSOLE),
         sql=SqlLimits(
             flags["sql_timeout"],
             flags["sql_memory"] << 20,

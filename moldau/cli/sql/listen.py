@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.option_kinds import choice_option, file_option, limit_option
+from moldau.cli.common.masking_options import masking_options, masking_rules
+from moldau.cli.common.option_kinds import choice_option, limit_option
 from moldau.cli.common.options import F, NumberRange
 from moldau.cli.common.output import message
 from moldau.cli.common.part_log import start_part_log
@@ -52,7 +53,7 @@ def listen_options(command: F) -> F:
         click.option("--listen", metavar="[HOST:]PORT", help="Serve PostgreSQL's protocol, with the next options."),
         click.option("--certificate", metavar="PATH", help="A PEM file, or a directory with tls.key and tls.crt."),
         click.option("--readiness", metavar="[HOST:]PORT", help="Serve the HTTP route /readyz at this address."),
-        file_option("--masking", help="A TOML file that lists record fields to hide."),
+        masking_options,
         click.option(
             "--dialect",
             type=click.Choice(("postgres", "duckdb")),
@@ -85,7 +86,6 @@ def serve(connection: Connection, registry: str, flags: dict[str, Any]) -> None:
     from moldau.cli.common.readiness import notify_ready
     from moldau.client.errors import Unreachable
     from moldau.client.net.user_logins import LoginTarget
-    from moldau.serialization.masks import rules as masking
     from moldau.serialization.settings import is_serializer_setting
     from moldau.sql.postgres.backend import Backend
     from moldau.sql.postgres.protocol.settings import DEFAULTS, POSTGRES_DEFAULTS
@@ -104,7 +104,7 @@ def serve(connection: Connection, registry: str, flags: dict[str, Any]) -> None:
     host, port = _address(flags["listen"])
     key_password = connection.settings.get("ssl.key.password", "")
     tls = ReloadingCertificate(flags["certificate"], key_password).context if flags["certificate"] else None
-    rules = masking.read(flags["masking"]) if flags["masking"] else masking.MaskingRules()
+    rules = masking_rules(flags["masking"], flags["follow_origins"], chosen_set(flags["defaults"]), Part.SQL_PORT)
     # Remove the operator's registry credentials, so that the port's users cannot query with them. `LoginTarget` removes
     # the operator's broker credentials.
     settings = {key: text for key, text in connection.settings.items() if not is_serializer_setting(key)}

@@ -22,6 +22,7 @@ SETS = ("0.6", "0.7")  # oldest first; the oldest has no rows, and applies if no
 NEWEST = SETS[-1]
 SETTING_DOC = f"The set of defaults: {' or '.join(SETS)}. By default, that of the platform file or of {VARIABLE}."
 EVENT_TIME = "event time"  # In `NewDefault.needs`, this stands for a step of a stream program that depends on time.
+STATE = "state"  # In `NewDefault.needs`, this stands for a stateful step of a stream program.
 
 
 class Part(StrEnum):
@@ -29,7 +30,9 @@ class Part(StrEnum):
 
     BROKER = "broker"
     SQL_PORT = "SQL port"
+    CONSOLE = "console"
     PROGRAM = "stream program"
+    CONNECTOR = "Connector"
     SINK = "SinkConnector"
     S3_SINK = "S3Sink"
 
@@ -96,6 +99,16 @@ NEW_DEFAULTS = (
     NewDefault(
         since="0.7",
         part=Part.BROKER,
+        key="moldau.sasl.sessions.end.with.credential",
+        old="false",
+        new="true",
+        why="Changing a leaked password ends the sessions that logged in with it.",
+        existing="A client stops as soon as its password is changed. To rotate a password, switch to a second user.",
+        needs=("sasl.enabled.mechanisms",),
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.BROKER,
         key="moldau.mirror.protect.local.tenants",
         old="false",
         new="true",
@@ -111,6 +124,29 @@ NEW_DEFAULTS = (
         new="postgres",
         why="A query returns PostgreSQL's result or an error. In DuckDB's dialect, `7 / 2` is 3.5 instead of 3.",
         existing="Check saved queries. A session gets DuckDB's dialect with `SET moldau.dialect = 'duckdb'`.",
+    ),
+    *(
+        NewDefault(
+            since="0.7",
+            part=part,
+            key="follow-origins",
+            old="false",
+            new="true",
+            why="A mask also hides what views, programs, shares, keys and dead letters have of the masked column.",
+            existing="Dashboards get a derived column as masked text. A rule's `release` shows it again.",
+            needs=("masking",),
+        )
+        for part in (Part.SQL_PORT, Part.CONSOLE)
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.CONSOLE,
+        key="oidc-max-logout-url",
+        old="0",
+        new="2000",
+        why="A user in many groups can log out at Microsoft Entra, which rejects a URL with a long ID token.",
+        existing="Other providers may ask such a user to confirm the logout, or may require the token.",
+        needs=("oidc-issuer",),
     ),
     NewDefault(
         since="0.7",
@@ -181,6 +217,29 @@ NEW_DEFAULTS = (
         why="A record from a fast clock does not stop the program. Brokers reject timestamps over an hour ahead.",
         existing="Nothing changes, unless an output topic has a higher `message.timestamp.after.max.ms`.",
         needs=(EVENT_TIME,),
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.PROGRAM,
+        key="moldau.await.old.version",
+        old="false",
+        new="true",
+        why="A deployment that adds a step can be abandoned without losing the records that the step has taken.",
+        existing="Such a version gets no partitions until all processes of the old version have stopped.",
+        needs=(STATE,),
+        yields_to=("moldau.standby",),
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.CONNECTOR,
+        key="moldau.masks.strict",
+        old="false",
+        new="true",
+        why="A mask also hides a nested field or a captured table's key, or else the connector stops and says why.",
+        existing="Stored records stay in clear. If a key column is hashed, its rows get new keys and the table is read "
+        "again. A compacted topic keeps the old keys until you delete those records, and so does a sink that does not "
+        "delete the rows that a snapshot lacks. A capture with a starred, truncated or excluded key column stops.",
+        needs=("transforms", "database.hostname"),
     ),
     NewDefault(
         since="0.7",

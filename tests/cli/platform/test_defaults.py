@@ -24,12 +24,18 @@ PROGRAM = 'from moldau.streams import App\napp = App("jobs"{})\napp.stream("in"{
 DEAD_LETTERS = ', dead_letters="dead"'
 PROJECT = """
 [broker]
+"sasl.enabled.mechanisms" = "SCRAM-SHA-512"
 "listener.name.sso.oauthbearer.sasl.oauthbearer.jwks.endpoint.url" = "file:///keys.json"
 "moldau.oauthbearer.tenant.claim.name" = "team"
 "authorizer.class.name" = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 [sql]
+masking = "masks.toml"
+[console]
+masking = "masks.toml"
+oidc-issuer = "https://login.example.org"
 [connect]
 [connectors."lake.eu"]
+transforms = "hide"
 "connector.class" = "S3Sink"
 "partitioner.class" = "DailyPartitioner"
 [streams.jobs]
@@ -58,6 +64,7 @@ def test_the_printed_settings_keep_every_default_that_the_set_would_change(proje
     assert run(["defaults"]) == Exit.OK
     kept = capsys.readouterr().out.partition("to their sections:")[2]
     assert tomllib.loads(kept)["connectors"]["lake.eu"] == {
+        "moldau.masks.strict": False,
         "moldau.revisions": "ignore",
         "timestamp.extractor": "Wallclock",
     }

@@ -13,7 +13,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.net.user_logins import LoginTarget
 from moldau.core.config.sasl_config import END_WITH_CREDENTIAL
 from moldau.security import acl_text
-from moldau.serialization.masking import MaskingRules
+from moldau.serialization.masks.rules import MaskingRules
 from moldau.sql.postgres import ended_logins
 from moldau.sql.postgres.backend import Backend
 from moldau.sql.service.limits import SqlLimits
