@@ -17,7 +17,6 @@ from __future__ import annotations
 import zlib
 from base64 import b64decode, urlsafe_b64encode
 from collections.abc import Collection, Iterable
-from functools import lru_cache
 from typing import NamedTuple
 
 import msgspec
@@ -40,8 +39,14 @@ UNKNOWN_SOURCE = "?"  # the source that a damaged item may have named
 BY_ID = "@"  # the prefix of the id of another tenant's topic
 OUTSIDE = "/"  # the prefix of a name to which the reader's tenant prefix does not apply
 
-_ITEM_BYTES_MAX = 8 << 20  # the size of an item's JSON
-_RESERVED_BYTES = 8000  # the end of the config that only coarse items may use
+# Any writer of a topic can declare anything, so these limits bound the work of the servers that read declarations.
+_ITEM_BYTES_MAX = 1 << 20  # the size of an item's JSON
+_DERIVATIONS_MAX = 50_000
+# Exact items may fill this share of each limit. Coarse items may fill more, and leave room for a damaged one.
+_EXACT_SHARE = 0.75
+_COARSE_SHARE = 0.99
+_CACHED_MAX = 512
+_CACHED_DERIVATIONS_MAX = 2000
 
 
 class Derivation(NamedTuple):
@@ -56,6 +61,9 @@ class Derivation(NamedTuple):
 class _Item(msgspec.Struct):
     topic: str
     derivations: dict[str, dict[str, dict[str, list[str]]]]
+
+
+_cache: dict[tuple[str, str], frozenset[Derivation]] = {}  # decoded declarations, by topic and text
 
 
 def copy_of(source: str, topic: str) -> set[Derivation]:
@@ -80,31 +88,47 @@ def encode_item(topic: str, derivations: Iterable[Derivation]) -> str:
 def item_to_append(topic: str, stored: str, wanted: Collection[Derivation]) -> str:
     """Return the item that adds the `wanted` derivations to a stored declaration, or "" if it has them all.
 
-    A config has a size limit. Near that limit, the item says only which topics are the sources. If even that does not
+    A declaration has size limits. Near a limit, the item says only which topics are the sources. If even that does not
     fit, the item is a damaged one, which hides the records.
     """
     declared = decode_declaration(topic, stored)
-    links = {(row.topic, row.source) for row in wanted if row not in declared}
-    missing_links = [computed_from(source, derived) for derived, source in links]
-    if not (coarse := set[Derivation]().union(*missing_links) - declared):
+    missing = set(wanted) - declared
+    links = {(row.topic, row.source) for row in missing}
+    coarse = set[Derivation]().union(*(computed_from(source, derived) for derived, source in links)) - declared
+    if not coarse:
         return ""
-    if len(stored) + len(item := encode_item(topic, set(wanted) - declared)) < SHORT_MAX - _RESERVED_BYTES:
-        return item
-    if len(stored) + len(item := encode_item(topic, coarse)) < SHORT_MAX - len(f",,{UNKNOWN_SOURCE}"):
-        return item
+    for rows, share in (missing, _EXACT_SHARE), (coarse, _COARSE_SHARE):
+        if len(declared) + len(rows) <= _DERIVATIONS_MAX * share:
+            item = encode_item(topic, rows)
+            if len(stored) + len(item) <= SHORT_MAX * share and _decode_item(topic, item) == rows:
+                return item
     return "" if UNKNOWN_SOURCE in stored.split(",") else UNKNOWN_SOURCE
 
 
 def decode_declaration(topic: str, text: str) -> frozenset[Derivation]:
-    """Return the derivations in a topic's declaration, with names as the caller's name `topic` implies them."""
-    return frozenset[Derivation]().union(*(_decode_item(topic, item) for item in text.split(",") if item))
+    """Return the derivations in a topic's declaration, with names as the caller's name `topic` implies them.
+
+    A damaged or oversized declaration also derives the topic from UNKNOWN_SOURCE.
+    """
+    if (decoded := _cache.get((topic, text))) is None:
+        derivations = set[Derivation]()
+        for item in filter(None, text.split(",")):
+            derivations |= _decode_item(topic, item)
+            if len(derivations) > _DERIVATIONS_MAX:
+                derivations = computed_from(UNKNOWN_SOURCE, topic)
+                break
+        decoded = frozenset(derivations)
+        if text and len(decoded) <= _CACHED_DERIVATIONS_MAX:
+            if len(_cache) >= _CACHED_MAX:
+                _cache.clear()
+            _cache[topic, text] = decoded
+    return decoded
 
 
-@lru_cache(1024)
-def _decode_item(topic: str, text: str) -> frozenset[Derivation]:
+def _decode_item(topic: str, text: str) -> set[Derivation]:
     """Decode one item. A damaged item derives the topic from UNKNOWN_SOURCE."""
     if text.startswith(SHARED_ORIGIN):
-        return frozenset(copy_of(BY_ID + text.removeprefix(SHARED_ORIGIN), topic))
+        return copy_of(BY_ID + text.removeprefix(SHARED_ORIGIN), topic)
     try:
         decompressor = zlib.decompressobj()
         data = decompressor.decompress(b64decode(text, b"-_", validate=True), _ITEM_BYTES_MAX)
@@ -112,13 +136,13 @@ def _decode_item(topic: str, text: str) -> frozenset[Derivation]:
             raise ValueError("the item is truncated or too large")
         item = msgspec.json.decode(data, type=_Item)
     except (ValueError, zlib.error, msgspec.DecodeError, RecursionError):
-        return frozenset(computed_from(UNKNOWN_SOURCE, topic))
+        return computed_from(UNKNOWN_SOURCE, topic)
     derivations = set[Derivation]()
     for derived, sources in item.derivations.items():
         for source, parts in sources.items():
             names = _translated(derived, item.topic, topic), _translated(source, item.topic, topic)
             derivations.update(Derivation(names[0], part, names[1], read) for part in parts for read in parts[part])
-    return frozenset(derivations)
+    return derivations
 
 
 def _translated(name: str, writers_name: str, readers_name: str) -> str:

@@ -20,6 +20,7 @@ from moldau.client.views.declaration import decode_declaration
 from moldau.client.views.store import read_declarations
 from moldau.core.base.errors import MoldauError
 from moldau.core.protocol.derivations import BY_ID, OUTSIDE, UNKNOWN_SOURCE, Derivation
+from moldau.security.tenants.tenant import NAME_SEPARATOR
 from moldau.serialization.masks.inheritance import inherited_masks
 from moldau.serialization.masks.origin_logins import OriginLogin, OriginSnapshot
 from moldau.serialization.masks.rules import ANY_HEADER, FieldMask, MaskingRules, TopicMask
@@ -74,6 +75,7 @@ class MaskResolver:
         self._server = server
         self._rules = rules.also_by(self._name_in_tenant)
         self._follows = bool(rules) and rules.follows_origins
+        self._sharing_prefixes: set[str] = set()  # of the tenants whose shared topics were found
 
     def full_name(self, topic: str) -> str:
         """Return a topic's name with the prefix of the user's tenant."""
@@ -131,7 +133,7 @@ class MaskResolver:
         asked = {name} if self._user.stored.is_in_configs else set()
         while pending := {name, *(row.source for row in found)} - asked:
             asked |= pending
-            names = {source for source in pending if not source.startswith((BY_ID, UNKNOWN_SOURCE))}
+            names = {source for source in pending if self._may_follow(source)}
             if self._sources is self._user and self._user.stored.is_in_configs:
                 names.intersection_update(self._user.names_by_id.values())  # the audit log would show denied requests
             self._sources.load(names)
@@ -144,11 +146,21 @@ class MaskResolver:
         server = self._server
         return OriginSnapshot(server) if server is not None and server.is_accepted() else self._user
 
+    def _may_follow(self, source: str) -> bool:
+        """Return whether a source's own declaration may be read for this user.
+
+        A tenant can declare any name as a source. The server's login must not tell it about other tenants' topics,
+        unless they belong to a tenant that has shared a topic with it.
+        """
+        prefixes = (self._user.login.prefix, *self._sharing_prefixes)
+        return source.startswith(prefixes) and not source.startswith((BY_ID, UNKNOWN_SOURCE))
+
     def _named(self, row: Derivation) -> Derivation:
         """Return a derivation with full names. Only an operator's login can name another tenant's topic."""
         source = row.source
         if source.startswith(BY_ID) and not self._sources.login.prefix:
             source = self._sources.names_by_id.get(source.removeprefix(BY_ID), source)
+            self._sharing_prefixes.add(source.partition(NAME_SEPARATOR)[0] + NAME_SEPARATOR)
         return Derivation(row.topic.removeprefix(OUTSIDE), row.part, source.removeprefix(OUTSIDE), row.source_part)
 
     def _name_in_tenant(self, full_name: str) -> str:

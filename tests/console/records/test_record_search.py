@@ -23,7 +23,7 @@ from moldau.console.records.record_search import (
     filter_variables,
 )
 from moldau.core.protocol.batch import Record
-from moldau.serialization.masks.rules import TopicMask
+from moldau.serialization.masks.rules import FieldMask, TopicMask
 
 Key = tuple[str, int]
 BATCH = 100
@@ -208,6 +208,20 @@ def test_a_slow_topic_is_shown_whole() -> None:
     search = RecordSearch(SearchRequest("t", "live"), log, DisplayDecoder("t", TopicMask()), turns, turns)  # type: ignore[arg-type]
     rows = [row.offset for each in search.run() if isinstance(each, SearchRows) for row in reversed(each.rows)]
     assert rows == list(range(5, 26))
+
+
+def test_a_tail_applies_a_mask_that_was_declared_after_its_start() -> None:
+    log = Log({0: 5})
+    turns = Turns(log, 3, 8)
+    records = DisplayDecoder("t", TopicMask())
+
+    def refresh_mask() -> None:
+        if log.ends["t", 0] > 11:
+            records.use_mask(TopicMask(value=[FieldMask(whole=True)]))
+
+    search = RecordSearch(SearchRequest("t", "live"), log, records, turns, turns, refresh_mask)  # type: ignore[arg-type]
+    rows = [row for each in search.run() if isinstance(each, SearchRows) for row in each.rows]
+    assert sorted(row.offset for row in rows if row.masked) == list(range(11, 26))
 
 
 def test_a_busy_partition_does_not_hide_the_others() -> None:

@@ -21,6 +21,7 @@ def test_broker_settings_map_to_topic_defaults() -> None:
     unnamed |= {"moldau.append.condition", "moldau.append.keys.max"}  # what a topic is made for, no default
     unnamed |= {"moldau.remote.restore.topic.id", "moldau.remote.restore.leader.epoch"}
     unnamed |= {"moldau.mirror", "moldau.mirror.forced.epoch", "moldau.remote.folder.id", "moldau.view"}
+    unnamed.add("moldau.origins")
     assert set(table(LogConfig)) - set(TOPIC_CONFIG_SYNONYMS) == unnamed
     assert [key for key, _ in TOPIC_CONFIG_SYNONYMS["retention.ms"]] == [
         "log.retention.ms",

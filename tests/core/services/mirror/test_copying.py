@@ -359,10 +359,11 @@ def test_a_copy_is_read_only_until_its_promotion(pair: Pair, configs: dict[str, 
     assert produce_to_copy().base_offset == 1
 
 
-def test_the_declaration_of_a_view_is_copied(pair: Pair) -> None:
-    pair.start({"moldau.view": "{}"})
+def test_the_declarations_of_a_view_and_of_its_origins_are_copied(pair: Pair) -> None:
+    pair.start({"moldau.view": "{}", "moldau.origins": "one,two"})
     pair.mirror()
     assert pair.copy.leader(TOPIC).log.config.view == "{}"
+    assert pair.copy.leader(TOPIC).log.config.origins == ("one", "two")
 
 
 def test_only_a_promotion_aborts_a_copied_transaction(pair: Pair) -> None:
