@@ -148,6 +148,7 @@ nav:
       - security/logins.md
       - security/sso.md
       - security/rights.md
+      - security/masks.md
       - security/audit.md
       - security/clients.md
       - tenants/index.md
