@@ -16,7 +16,7 @@ from moldau.core.protocol.derivations import (
     copy_of,
 )
 from moldau.streams.dsl.plan import ExecutionPlan
-from moldau.streams.dsl.sinks import EncodeNode, OutputKeysNode
+from moldau.streams.dsl.sinks import EncodeNode
 from moldau.streams.dsl.stateless import RouteNode, SelectNode
 from moldau.streams.dsl.topology import SinkNode, SourceNode, Step
 from moldau.streams.editing.manifest import checkpoint_topic
@@ -77,7 +77,10 @@ def _of_output(graph: ProgramGraph, topic: str) -> Iterator[Derivation]:
 def _encoded_step(graph: ProgramGraph, sink: Step) -> Step:
     """Return the last step before a sink that has the records as values, and not yet as bytes."""
     step = sink
-    while isinstance(step.what, SinkNode | RouteNode | OutputKeysNode | EncodeNode):
+    if isinstance(sink.what, SinkNode | RouteNode) and sink.what.is_encoded:
+        while not isinstance(step.what, EncodeNode):
+            (step,) = graph.inputs[step]
+    while isinstance(step.what, SinkNode | RouteNode | EncodeNode):
         (step,) = graph.inputs[step]
     return step
 

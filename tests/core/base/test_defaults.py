@@ -35,8 +35,8 @@ def test_an_unknown_set_is_an_error_that_names_its_source(name):
 
 
 def test_an_explicit_setting_replaces_its_row():
-    assert supplied_settings("0.7", Part.SQL_PORT) == {"dialect": "postgres"}
-    assert supplied_settings("0.7", Part.SQL_PORT, ["dialect"]) == {}
+    assert supplied_settings("0.7", Part.SQL_PORT) == {"dialect": "postgres", "follow-origins": "true"}
+    assert supplied_settings("0.7", Part.SQL_PORT, ["dialect"]) == {"follow-origins": "true"}
     assert "moldau.new.topic.min.insync.replicas" not in supplied_settings("0.7", Part.BROKER, ["min.insync.replicas"])
 
 
@@ -45,7 +45,7 @@ def test_a_set_has_the_rows_of_earlier_sets_but_not_of_later_ones(monkeypatch):
     monkeypatch.setattr(defaults, "SETS", (*defaults.SETS, "0.8"))
     monkeypatch.setattr(defaults, "NEW_DEFAULTS", (*defaults.NEW_DEFAULTS, later))
     supplied = [set(supplied_settings(name, Part.SQL_PORT)) for name in ("", "0.6", "0.7", "0.8")]
-    assert supplied == [set(), set(), {"dialect"}, {"dialect", "sandbox"}]
+    assert supplied == [set(), set(), {"dialect", "follow-origins"}, {"dialect", "follow-origins", "sandbox"}]
 
 
 def test_no_other_code_names_a_set():
