@@ -22,7 +22,8 @@ _HEAD_BYTES = 12
 _CRC_BITS = (1 << 32) - 1
 # What each byte adds to a checksum, by the number of bytes that follow it.
 _CRC_TABLES = np.array(
-    [[crc32(bytes([octet]) + bytes(later), _CRC_BITS) ^ _CRC_BITS for octet in range(256)] for later in range(8)]
+    [[crc32(bytes([octet]) + bytes(later), _CRC_BITS) ^ _CRC_BITS for octet in range(256)] for later in range(16)],
+    np.uint32,
 )
 
 
@@ -128,18 +129,29 @@ def place_slots(slots: Any, hashes: Any, added: Any) -> None:
 
 
 @scanner
+def _add_to_checksum(code: int, data: Any, at: int, size: int) -> int:
+    """Add 4 to 16 bytes to a checksum. Only the first four depend on `code`, so the CPU looks up the others early."""
+    added = 0
+    for place in range(4, size):
+        added ^= _CRC_TABLES[size - 1 - place, byte_at(data, at + place)]
+    for place in range(4):
+        added ^= _CRC_TABLES[size - 1 - place, (code >> 8 * place & 0xFF) ^ byte_at(data, at + place)]
+    return added
+
+
+@scanner
 def checksums(data: Any, begins: Any, sizes: Any, result: Any) -> None:
     """Compute the CRC-32 of each value, as zlib does."""
     for index in range(len(sizes)):
         at = begins[index]
         end = at + sizes[index]
         code = _CRC_BITS
-        while at + 8 <= end:
-            word = np.int64(word_at(data, at)) ^ code
-            code = 0
-            for place in range(8):
-                code ^= _CRC_TABLES[7 - place, word >> 8 * place & 0xFF]
-            at += 8
+        while at + 16 <= end:
+            code = _add_to_checksum(code, data, at, 16)
+            at += 16
+        while at + 4 <= end:
+            code = _add_to_checksum(code, data, at, 4)
+            at += 4
         for rest in range(at, end):
             code = code >> 8 ^ _CRC_TABLES[0, (code ^ byte_at(data, rest)) & 0xFF]
         result[index] = code ^ _CRC_BITS
