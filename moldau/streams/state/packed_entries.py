@@ -14,6 +14,7 @@ A used slot is negative. Its low bits are an entry's number, and the other bits 
 0. The slot of a key that `compact` has removed is 1, so that lookups continue after it.
 
 `move_values` replaces values with pointers into a `ValueFile`. The positions in that file ascend with the entries.
+It also drops the values of replaced entries, which must not be read after that.
 """
 
 from __future__ import annotations
@@ -43,7 +44,6 @@ _LOAD_MAX = 0.65  # the share of the slots that may be occupied
 _NARROW_BYTES_MAX = (1 << 31) - 1  # More data needs bounds of 64 bits.
 _MOVED_ENTRIES = 1 << 14
 _MOVED_BYTES = 2 << 20
-_DISCARD_STEP = 1 << 18
 _KERNEL_SLOTS = 2048  # Fewer slots than this are not worth loading the compiled code.
 _SPARE_BYTES = 1 << 16  # A small array grows by a quarter, up to this many bytes, because each resize copies it.
 _KEPT_BYTES = 2 << 20
@@ -164,6 +164,14 @@ class PackedEntries:
         copied = ValueSpans(data, ends[:-1], values.sizes)
         return replaced(copied, filed, self.file.read_many(_pointers(copied.taken(filed))))
 
+    def copied_values(self, entries: Numbers) -> ValueSpans:
+        """Do the same as `values`, with a result that stays valid."""
+        values = self.values(entries)
+        if values.data is not self.data:
+            return values
+        data, ends = values.concatenated()
+        return ValueSpans(data, ends[:-1], values.sizes)
+
     def _spans(self, places: Numbers, lengths: Numbers | int) -> ValueSpans:
         """Return the data between the bounds at `places` and those at `places + lengths`."""
         begins = self.bounds.take(places).astype(np.int64)
@@ -201,6 +209,8 @@ class PackedEntries:
         if previous:
             self._flags_view[previous] |= REPLACED
             self.garbage_bytes += _ENTRY_BYTES + bounds[2 * previous + 2] - bounds[2 * previous]
+            if self._flags_view[previous] & _IN_FILE:
+                self._discard(np.array([previous]))
         else:
             self._occupied += 1
 
@@ -224,9 +234,16 @@ class PackedEntries:
         self.flags[first : self.count] = is_deleted * np.uint8(DELETED) | is_repeated * np.uint8(_REPEATED)
         outdated = previous.compress(is_repeated)
         self.flags[outdated] |= REPLACED
+        self._discard(outdated)
         self._occupied += len(previous) - len(outdated)
         garbage = np.append(outdated, first + np.flatnonzero(is_deleted))
         self.garbage_bytes += int(self._spans(2 * garbage, 2).sizes.sum()) + len(garbage) * _ENTRY_BYTES
+
+    def _discard(self, entries: Numbers) -> None:
+        """Tell the file which of its values belong to these replaced entries."""
+        if self.file is not None:
+            filed = entries.compress(self.flags.take(entries) & _IN_FILE)
+            self.file.discard(_pointers(self._spans(2 * filed + 1, 1)))
 
     def _grow(self, count: int, size: int) -> tuple[int, int]:
         """Make room for `count` entries with `size` bytes in all. Return the first entry and its position."""
@@ -275,9 +292,6 @@ class PackedEntries:
         self.forget_history(self.count)
         is_kept = self.latest_before(self.count, with_deletions=keeps_deletions)
         step = self._step(self.count, self.size)
-        if self.file is not None:
-            for entries in marked_entries(~is_kept & (self.flags[: self.count] & _IN_FILE != 0), _DISCARD_STEP):
-                self.file.discard(_pointers(self._spans(2 * entries + 1, 1)))
         self._unmoved = 1 + int(np.count_nonzero(is_kept[: self._unmoved]))
         self.count = 1
         self.size = 0
@@ -314,14 +328,15 @@ class PackedEntries:
         """Return how many entries to copy at once, if `count` entries have `size` bytes."""
         return 1 + min(_MOVED_ENTRIES, _MOVED_BYTES * count // (size + 1))
 
-    def move_values(self, size: int) -> None:
+    def move_values(self, size: int, *, keeps_replaced: bool) -> None:
         """Move the oldest values in memory to the file, except for short ones. Entries keep their numbers.
 
-        The affected entries have about `size` bytes, or all of `unmoved_bytes` if that is less.
+        The affected entries have about `size` bytes, or all of `unmoved_bytes` if that is less. The values of
+        replaced entries are dropped, unless `keeps_replaced` says that a snapshot may still read them.
         """
         file = self.file
         assert file is not None
-        if file.size > _FILE_FACTOR_MAX * (file.size - file.garbage_bytes):
+        if not keeps_replaced and file.size > _FILE_FACTOR_MAX * (file.size - file.garbage_bytes):
             step = self._step(self._unmoved, file.size - file.garbage_bytes)
             file.rewrite(lambda: self._append_again(file, step))
         step = self._step(self.count - self._unmoved, self.unmoved_bytes)
@@ -331,12 +346,13 @@ class PackedEntries:
         # Write all values before any entry changes, so that a full disk leaves the entries intact.
         pointers = []
         for part in parts:
-            values = self._spans(2 * np.arange(part.start, part.stop) + 1, 1)
+            values = self._needed_values(np.arange(part.start, part.stop), keeps_replaced)
             pointers.append(file.append(values.taken(np.flatnonzero(_are_filed(values.sizes)))))
         rest = self.data[self.bounds[2 * stop] : self.size]
         self.size = begin
         for part, added in zip(parts, pointers, strict=True):
-            self._put_pointers(np.arange(part.start, part.stop), added)
+            entries = np.arange(part.start, part.stop)
+            self._put_pointers(file, entries, self._needed_values(entries, keeps_replaced), added)
         self.data.data[self.size : self.size + len(rest)] = rest.data  # A memoryview needs no temporary copy for this.
         self.bounds[2 * stop : 2 * self.count + 1] -= self.bounds[2 * stop] - self.size
         self.size += len(rest)
@@ -344,29 +360,40 @@ class PackedEntries:
         self.data = resized(self.data, _trimmed(len(self.data), self.size, 1))
         self._renew_views()
 
-    def _put_pointers(self, entries: Numbers, pointers: Numbers) -> None:
-        """Copy consecutive entries to the end of the used data, with `pointers` in place of their long values.
+    def _needed_values(self, entries: Numbers, keeps_replaced: bool) -> ValueSpans:
+        """Return the values of entries in memory. Without `keeps_replaced`, a replaced entry has an empty value."""
+        values = self._spans(2 * entries + 1, 1)
+        if not keeps_replaced:
+            values.sizes[self.flags.take(entries) & REPLACED != 0] = 0
+        return values
+
+    def _put_pointers(self, file: ValueFile, entries: Numbers, values: ValueSpans, pointers: Numbers) -> None:
+        """Copy consecutive entries to the end of the used data, with `pointers` in place of their long `values`.
 
         The bound after the last entry is not changed, because the next call needs it.
         """
         keys = self.keys(entries)
-        values = self._spans(2 * entries + 1, 1)
+        old_sizes = self._spans(2 * entries, 2).sizes
         is_filed = _are_filed(values.sizes)
         cells = np.zeros(len(entries), "<i8")
         cells[is_filed] = pointers
         short_values = values._replace(sizes=values.sizes * ~is_filed)
-        data, begins, _ = zipped(keys, short_values, fixed_size(cells)._replace(sizes=is_filed * _POINTER_BYTES))
+        data, begins, sizes = zipped(keys, short_values, fixed_size(cells)._replace(sizes=is_filed * _POINTER_BYTES))
         self.data[self.size : self.size + len(data)] = data
         self.bounds[2 * entries] = self.size + begins
         self.bounds[2 * entries + 1] = self.size + begins + keys.sizes
         self.flags[entries[is_filed]] |= _IN_FILE
         self.size += len(data)
+        is_replaced = self.flags.take(entries) & REPLACED != 0
+        self.garbage_bytes -= int((old_sizes - sizes)[is_replaced].sum())
+        file.discard(cells[is_filed & is_replaced])
 
     def _append_again(self, file: ValueFile, step: int) -> None:
-        """Append the values that are in the file to it again, in order, and update their pointers."""
-        for entries in filter(len, marked_entries(self.flags[: self.count] & _IN_FILE != 0, step)):
+        """Append the current values that are in the file to it again, in order, and update their pointers."""
+        flags = self.flags[: self.count]
+        for entries in filter(len, marked_entries(flags & (_IN_FILE | REPLACED) == _IN_FILE, step)):
             cells = self._spans(2 * entries + 1, 1)
-            pointers = file.append(file.read_many(_pointers(cells))).astype("<i8")
+            pointers = file.append_again(_pointers(cells)).astype("<i8")
             places = cells.begins[:, None] + np.arange(_POINTER_BYTES)
             self.data[places.ravel()] = pointers.view(np.uint8)
 

@@ -108,8 +108,7 @@ class PackedMap:
         self._pack()
         entries = self._table.find_many(keys)
         self._hits += int(np.count_nonzero(entries))
-        data, ends = (stored := self._table.values(entries)).concatenated()
-        values = ValueSpans(data, ends[:-1], stored.sizes)
+        values = self._table.copied_values(entries)
         if self._disk is None:
             return values
         absent = np.flatnonzero(entries == 0)
@@ -272,7 +271,9 @@ class PackedMap:
                 self._pack()
             table.forget_history(self._committed)
             garbage = table.garbage_bytes
-            is_due = garbage > GARBAGE_MIN and garbage > table.memory_bytes // (4 if garbage < _LARGE_GARBAGE else 16)
+            # A table with a file can wait longer, because moving its values frees most of its garbage too.
+            share = 4 if garbage < _LARGE_GARBAGE or table.file is not None else 16
+            is_due = garbage > GARBAGE_MIN and garbage > table.memory_bytes // share
             if is_due and self._committed == table.count and not self._snapshots:
                 is_kept = table.compact(keeps_deletions=self._disk is not None)
                 if self._order is not None:
@@ -331,7 +332,8 @@ class PackedMap:
             with self.lock:
                 table.file = table.file or self._budget.open_value_file(self)
                 while table.unmoved_bytes and table.size > wanted_bytes:
-                    table.move_values(2 * size)  # The keys stay, and so do short values.
+                    # The keys stay, and so do short values.
+                    table.move_values(2 * size, keeps_replaced=bool(self._snapshots))
 
     def spill(self) -> None:
         self._pack()

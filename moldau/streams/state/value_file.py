@@ -10,10 +10,12 @@ The file has no name. It disappears with its process, and a snapshot or the chan
 from __future__ import annotations
 
 import ctypes
+import fcntl
 import os
 import tempfile
 import weakref
 from collections.abc import Callable
+from contextlib import suppress
 from functools import cache
 from itertools import repeat
 from typing import cast
@@ -50,12 +52,24 @@ class ValueFile:
         except OSError as error:
             raise failed(error) from error
         weakref.finalize(self, os.close, self._descriptor)
+        with suppress(OSError):  # Checking the access time would be a tenth of the cost of each read.
+            fcntl.fcntl(self._descriptor, fcntl.F_SETFL, getattr(os, "O_NOATIME", 0))
 
     def append(self, values: ValueSpans) -> Numbers:
         """Write values of up to `VALUE_BYTES_MAX` at the end of the file, and return their pointers."""
-        data, begins, _ = zipped(values, fixed_size(checksums_of(values).astype("<u4")))
-        pointers = (self.size + begins) << _SIZE_BITS | values.sizes
-        unwritten = data.data
+        return self._write(zipped(values, fixed_size(checksums_of(values).astype("<u4"))))
+
+    def append_again(self, pointers: Numbers) -> Numbers:
+        """Copy the values at one or more pointers to the end of the file, and return their new pointers.
+
+        Their checksums are copied too, so the next read of a damaged value still fails.
+        """
+        return self._write(zipped(self._read_cells(pointers)))
+
+    def _write(self, cells: ValueSpans) -> Numbers:
+        """Append a buffer of values that are each followed by their checksum. Return their pointers."""
+        pointers = (self.size + cells.begins) << _SIZE_BITS | cells.sizes - _CHECKSUM_BYTES
+        unwritten = cells.data.data
         try:
             while unwritten:
                 written = os.pwrite(self._descriptor, unwritten, self.size)
@@ -76,22 +90,22 @@ class ValueFile:
 
     def read_many(self, pointers: Numbers) -> ValueSpans:
         """Return the values at one or more pointers."""
-        positions = pointers >> _SIZE_BITS
-        sizes = pointers & VALUE_BYTES_MAX
-        lengths = sizes + _CHECKSUM_BYTES
-        first = int(positions.min())
-        extent = int((positions + lengths).max()) - first
-        if extent <= _READ_FACTOR_MAX * lengths.sum():
-            data = np.frombuffer(self._read([first], [extent]), np.uint8)
-            begins = positions - first
-        else:
-            data = self._read_scattered(positions, lengths)
-            begins = lengths.cumsum() - lengths
-        values = ValueSpans(data, begins, sizes)
-        stored, _ = ValueSpans(data, begins + sizes, lengths - sizes).concatenated()
+        data, begins, lengths = self._read_cells(pointers)
+        values = ValueSpans(data, begins, lengths - _CHECKSUM_BYTES)
+        stored, _ = ValueSpans(data, begins + values.sizes, lengths - values.sizes).concatenated()
         if not np.array_equal(stored.view("<u4"), checksums_of(values)):
             raise self._corrupt()
         return values
+
+    def _read_cells(self, pointers: Numbers) -> ValueSpans:
+        """Return the value at each pointer together with its checksum."""
+        positions = pointers >> _SIZE_BITS
+        lengths = (pointers & VALUE_BYTES_MAX) + _CHECKSUM_BYTES
+        first = int(positions.min())
+        extent = int((positions + lengths).max()) - first
+        if extent > _READ_FACTOR_MAX * lengths.sum():
+            return ValueSpans(self._read_scattered(positions, lengths), lengths.cumsum() - lengths, lengths)
+        return ValueSpans(self._read_range(first, extent), positions - first, lengths)
 
     def discard(self, pointers: Numbers) -> None:
         """Note that the values at these pointers are no longer needed."""
@@ -100,7 +114,7 @@ class ValueFile:
     def rewrite(self, move: Callable[[], None]) -> None:
         """Remove the discarded values in place.
 
-        `move` must read each remaining value and append it again, in the order of their positions. No value then
+        `move` must call `append_again` for the remaining values, in the order of their positions. No value then
         overwrites one that is still to be read.
         """
         self.size = 0
@@ -110,6 +124,14 @@ class ValueFile:
             os.ftruncate(self._descriptor, self.size)
         except OSError as error:
             raise self._failed(error) from error
+
+    def _read_range(self, position: int, length: int) -> Octets:
+        """Do the same as `_read` for one large range, without a second copy."""
+        data = np.empty(length, np.uint8)
+        with suppress(OSError):
+            if os.preadv(self._descriptor, [data.data], position) == length:
+                return data
+        return np.frombuffer(self._read([position], [length]), np.uint8)
 
     def _read_scattered(self, positions: Numbers, lengths: Numbers) -> Octets:
         """Do the same as `_read` for many ranges. After a failure, `_read` repeats the work and reports the reason."""

@@ -3,6 +3,7 @@
 import errno
 import os
 import random
+import zlib
 
 import pytest
 
@@ -65,7 +66,7 @@ def test_a_store_with_a_file_equals_a_dict(seed, has_kernels, budget, monkeypatc
     written_bytes = 0
     for step in range(60):
         committed = dict(model)
-        keys = rng.sample(KEYS, rng.choice([3, 150]))
+        keys = rng.sample(KEYS, rng.choice([3, 150, 250]))
         values = [rng.choice([None, b"", *(rng.randbytes(size) for size in (9, 70, 400, 500))]) for _ in keys]
         written_bytes += sum(map(len, filter(None, values)))
         store.put_column(binary(keys), spans_of(binary(values)))
@@ -74,6 +75,7 @@ def test_a_store_with_a_file_equals_a_dict(seed, has_kernels, budget, monkeypatc
         }
         assert [store.view.get(key) for key in keys] == list(map(committed.get, keys))
         commit(store, budget)
+        assert budget.used_bytes <= ROOM_BYTES
         for asked in KEYS, rng.sample(KEYS, 130), keys[:5]:
             assert store.get_column(binary(asked)).to_list() == list(map(model.get, asked))
         if step % 10 == 0:
@@ -82,9 +84,57 @@ def test_a_store_with_a_file_equals_a_dict(seed, has_kernels, budget, monkeypatc
         elif pending is not None:  # Values have moved since the snapshot was taken.
             assert snapshot_entries(pending[0]) == pending[1]
             pending = None
-        assert budget.used_bytes <= ROOM_BYTES
     assert store.snapshot(0, "").disk is None
     assert 0 < os.fstat(file_of(store)._descriptor).st_size < written_bytes // 3
+
+
+def overwrite(store, budget, keys, fill):
+    """Give the keys new values in a transaction, and return these entries."""
+    entries = {key: key.ljust(200, fill) for key in keys}
+    store.put_many(entries, list(entries.values()))
+    commit(store, budget)
+    return entries
+
+
+def file_bytes(store):
+    return os.pread(file_of(store)._descriptor, file_of(store).size, 0)
+
+
+def test_a_replaced_value_does_not_move_to_the_file(budget, monkeypatch):
+    monkeypatch.setattr(packed_map, "GARBAGE_MIN", 1 << 30)
+    store, entries = filled(budget, KEYS[:130])
+    entries |= overwrite(store, budget, KEYS[:130], b"b")
+    entries |= overwrite(store, budget, KEYS[130:], b"c")
+    assert (b"." * 100 in file_bytes(store), b"b" * 100 in file_bytes(store)) == (False, True)
+    assert dict(store.range(b"")) == entries
+
+
+def test_a_pending_snapshot_keeps_the_values_that_were_replaced_since(budget):
+    store, entries = filled(budget, KEYS[:130])
+    snapshot = store.snapshot(0, "")
+    for fill in b"b", b"c", b"d", b"e", b"f", b"g":
+        overwrite(store, budget, KEYS[:130], fill)
+    assert snapshot_entries(snapshot) == entries
+    del snapshot
+    latest = overwrite(store, budget, KEYS[:300], b"h")
+    assert b"." * 100 not in file_bytes(store)
+    assert dict(store.range(b"")) == latest
+
+
+def test_a_damaged_value_is_still_noticed_after_the_file_was_rewritten(budget):
+    store, _ = filled(budget, KEYS[:300])
+    os.pwrite(file_of(store)._descriptor, b"!", 100)
+    for fill in b"b", b"c", b"d", b"e", b"f", b"g":
+        overwrite(store, budget, KEYS[1:300], fill)
+    assert b"b" * 100 not in file_bytes(store)
+    with pytest.raises(SpillCorrupt):
+        store.get(KEYS[0])
+
+
+@pytest.mark.slow
+def test_the_checksums_of_a_column_are_those_of_zlib():
+    values = [random.Random(size).randbytes(size) for size in range(300)]
+    assert checksums.checksums_of(spans_of(binary(values))).tolist() == list(map(zlib.crc32, values))
 
 
 def test_the_store_that_is_read_least_moves_its_values_first(budget):
