@@ -270,15 +270,20 @@ class PackedMap:
             if size > BUFFER_BYTES or (self._budget is not None and size > self._budget.buffer_bytes):
                 self._pack()
             table.forget_history(self._committed)
-            garbage = table.garbage_bytes
             # A table with a file can wait longer, because moving its values frees most of its garbage too.
-            share = 4 if garbage < _LARGE_GARBAGE or table.file is not None else 16
-            is_due = garbage > GARBAGE_MIN and garbage > table.memory_bytes // share
-            if is_due and self._committed == table.count and not self._snapshots:
-                is_kept = table.compact(keeps_deletions=self._disk is not None)
-                if self._order is not None:
-                    self._order.renumber(is_kept)
-                self._renumbered()
+            self._compact_if_due(is_patient=table.file is not None)
+
+    def _compact_if_due(self, *, is_patient: bool) -> None:
+        """Remove the replaced entries if they take enough memory. The caller must hold the lock."""
+        table = self._table
+        garbage = table.garbage_bytes
+        share = 4 if is_patient or garbage < _LARGE_GARBAGE else 16
+        is_due = garbage > GARBAGE_MIN and garbage > table.memory_bytes // share
+        if is_due and self._committed == table.count and not self._snapshots:
+            is_kept = table.compact(keeps_deletions=self._disk is not None)
+            if self._order is not None:
+                self._order.renumber(is_kept)
+            self._renumbered()
 
     def committed_get(self, key: bytes) -> bytes | None:
         with self.lock:
@@ -323,17 +328,20 @@ class PackedMap:
         Do nothing if there are uncommitted changes, or if the entries have spilled before.
         """
         table = self._table
-        if self._disk is not None or table.unmoved_bytes < MOVED_BYTES_MIN:
+        if self._disk is not None:
             return
-        self._pack()
-        if self._committed == table.count:
-            assert self._budget is not None
-            wanted_bytes = table.size - size
-            with self.lock:
+        if can_move := table.unmoved_bytes >= MOVED_BYTES_MIN:
+            self._pack()
+        wanted_bytes = table.size - size
+        with self.lock:
+            if can_move and self._committed == table.count:
+                assert self._budget is not None
                 table.file = table.file or self._budget.open_value_file(self)
                 while table.unmoved_bytes and table.size > wanted_bytes:
                     # The keys stay, and so do short values.
                     table.move_values(2 * size, keeps_replaced=bool(self._snapshots))
+            if table.size > wanted_bytes:  # Replaced keys must not be the reason for a spill.
+                self._compact_if_due(is_patient=False)
 
     def spill(self) -> None:
         self._pack()

@@ -109,6 +109,16 @@ def test_a_replaced_value_does_not_move_to_the_file(budget, monkeypatch):
     assert dict(store.range(b"")) == entries
 
 
+def test_replaced_keys_do_not_cause_a_spill(budget, monkeypatch):
+    monkeypatch.setattr(packed_map, "_LARGE_GARBAGE", 0)
+    keys = [b"%050d" % number for number in range(680)]  # These keys nearly fill the room.
+    store, entries = filled(budget, keys)
+    for start in range(0, 520, 130):
+        entries |= overwrite(store, budget, keys[start : start + 130], b"b")
+    assert store.snapshot(0, "").disk is None
+    assert dict(store.range(b"")) == entries
+
+
 def test_a_pending_snapshot_keeps_the_values_that_were_replaced_since(budget):
     store, entries = filled(budget, KEYS[:130])
     snapshot = store.snapshot(0, "")
