@@ -11,6 +11,7 @@ import click
 from confluent_kafka import KafkaException
 
 from moldau.cli.admin.remote_records import delete_with_note
+from moldau.cli.admin.topic_lineage import lineage
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.offset_ranges import offset_ranges_of, warn_if_not_milliseconds
 from moldau.cli.common.option_kinds import pairs_option, repeated_option
@@ -42,6 +43,9 @@ _TIERED_COLUMNS = ("local_start", "local_bytes", "remote_bytes")
 @click.group()
 def topic() -> None:
     """List, create, describe, alter and delete topics."""
+
+
+topic.add_command(lineage)
 
 
 @topic.command("list")

@@ -48,6 +48,8 @@ class RunningPlatform:
     remote_settings: Mapping[str, str] = field(default_factory=dict, repr=False)
     feeds_dir: str = ""  # where queries learn of failed parts
     defaults: str = ""  # the set of defaults that the platform's parts inherit, if any
+    # The settings that decide the masks of the console and of the SQL port, by section name.
+    masks: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
 
     @property
     def name(self) -> str:

@@ -12,6 +12,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from moldau.cli.common import platform_socket
+from moldau.cli.common.masking_options import FOLLOW_ORIGINS
 from moldau.cli.common.platform_defaults import LOGIN_PREFIXES
 from moldau.cli.common.platform_file import PartKind
 from moldau.cli.common.platform_socket import DESCRIBE, STATUS, TIMEOUT_S, RunningPlatform
@@ -108,7 +109,18 @@ class ControlServer:
             remote_settings=broker.remote_settings,
             feeds_dir=os.path.abspath(file.state / FEEDS),
             defaults=chosen_set(file.defaults),
+            masks={
+                section.name: _mask_settings(section.values)
+                for section in file.sections
+                if section.kind in (PartKind.CONSOLE, PartKind.SQL)
+            },
         )
+
+
+def _mask_settings(section: Mapping[str, str]) -> dict[str, str]:
+    """Return the settings of a section that decide its masks. The path of the rules is absolute."""
+    settings = {key: section[key] for key in (FOLLOW_ORIGINS, SETTING) if section.get(key)}
+    return settings | {"masking": os.path.abspath(section["masking"])} if section.get("masking") else {}
 
 
 def _program_settings(section: Mapping[str, str], state: Path) -> dict[str, str]:
