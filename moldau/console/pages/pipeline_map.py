@@ -10,6 +10,7 @@ from starlette.responses import Response
 from moldau.client.pipeline.model import NodeKind, PipelineNode, node_id
 from moldau.console.events.subscription_summaries import parked_by_group, stores_with_subscriptions
 from moldau.console.monitoring.cluster_monitor import latest_snapshot
+from moldau.console.monitoring.column_traces import column_trace
 from moldau.console.monitoring.findings import Severity
 from moldau.console.monitoring.pipeline import pipeline_view
 from moldau.console.page import ConsolePage, PageContext
@@ -17,6 +18,7 @@ from moldau.console.pages.overview import all_findings
 from moldau.console.pipeline_map.labels import compact
 from moldau.console.pipeline_map.selection import MapFilter, with_internal_topics
 from moldau.console.pipeline_map.view import NodeCard, PipelineMap
+from moldau.serialization.masks.lineage.columns import CLIENTS_WARNING
 
 PAGE = ConsolePage("/map", "Pipeline map")
 ERRORS_SHOWN = 20
@@ -27,10 +29,18 @@ LOOSE_TOPICS_SHOWN = 60
 def show(context: PageContext) -> Response:
     """Show the pipeline map, or its table view, filtered by the query."""
     query = context.query
+    graph, sample = context.showing(pipeline_view(context))
+    trace = None
+    if traced_topic := query.get("topic", "").strip():
+        connectors = sample.connect.connectors if sample.connect else ()
+        trace = column_trace(context, traced_topic, query.get("column", "").strip(), connectors)
     wanted = MapFilter(
-        query.get("q", "").strip(), query.get("focus", ""), query.get("problems") == "1", query.get("internal") == "1"
+        text=query.get("q", "").strip(),
+        focus=query.get("focus", ""),
+        problems=query.get("problems") == "1",
+        internal=query.get("internal") == "1",
+        traced=trace.nodes_in(graph) if trace else frozenset(),
     )
-    graph = context.showing(pipeline_view(context)).graph
     snapshot = latest_snapshot(context.login).value
     topics = snapshot.state.topics
     if wanted.internal:
@@ -63,6 +73,9 @@ def show(context: PageContext) -> Response:
         wanted=wanted,
         as_table=query.get("view") == "table",
         map=shown,
+        trace=trace,
+        places_shown=options.map_nodes_max,
+        clients_warning=CLIENTS_WARNING,
         errors_shown=ERRORS_SHOWN,
         loose_topics_shown=LOOSE_TOPICS_SHOWN,
         compact=compact,

@@ -19,12 +19,14 @@ class MapFilter:
 
     `text` selects nodes by a part of their name, and `focus` selects one by its id. Both also keep all nodes upstream
     and downstream. `problems` keeps the nodes with a problem and their neighbours. `internal` shows internal topics.
+    If a column is traced, `traced` has the ids of the only nodes to keep.
     """
 
     text: str = ""
     focus: str = ""
     problems: bool = False
     internal: bool = False
+    traced: frozenset[str] = frozenset()
 
     def matches(self, node: PipelineNode) -> bool:
         return self.text.casefold() in node.name.casefold()
@@ -63,7 +65,7 @@ def select(
     nodes = {node.id: node for node in graph.nodes if wanted.internal or node.id not in hidden}
     edges = _between(nodes, [(edge.source, edge.target) for edge in graph.edges])
     connected = {end for edge in edges for end in edge}
-    kept = set(nodes)
+    kept = set(wanted.traced.intersection(nodes) if wanted.traced else nodes)
     if wanted.focus:
         kept &= _lineage([wanted.focus], edges)
     if wanted.text:

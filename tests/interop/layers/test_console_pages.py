@@ -229,6 +229,19 @@ def test_a_click_on_an_error_opens_the_record_that_caused_it(world: World, user:
 
 
 @pytest.mark.external
+def test_a_column_is_traced_to_its_sink(user: Visitor) -> None:
+    user.open("map")
+    page = user.page
+    user.press(page.get_by_text("Trace a column"))
+    page.get_by_role("textbox", name="Topic").fill("orders")
+    page.get_by_role("textbox", name="Column").fill("id")
+    user.press(page.get_by_role("button", name="Trace", exact=True))
+    expect(page.locator("[data-node='sink:broken'] .card")).to_contain_text("in clear")
+    expect(page.locator("[data-node='group:billing']")).to_have_count(0)
+    user.tab.look_at()
+
+
+@pytest.mark.external
 def test_several_problems_above_the_map_are_far_enough_apart_to_be_tapped(world: World, window: Tab) -> None:
     """Which nodes have problems depends on the other tests, so the page gets its own."""
     window.page.goto(f"{world.url}/map")
