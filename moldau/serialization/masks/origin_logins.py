@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Mapping
 from functools import cached_property
 
 from moldau.client.admin.metadata import all_topics
-from moldau.client.admin.tenancy import own_tenant, visible_tenants
+from moldau.client.admin.tenancy import other_name, own_tenant, visible_tenants
 from moldau.client.config import Connection
 from moldau.client.errors import LoginFailed
 from moldau.client.net.broker_pool import BrokerPool
@@ -18,6 +18,7 @@ from moldau.client.origins.store import StoredOrigins, read_origins
 from moldau.core.base.errors import KafkaError
 from moldau.core.protocol.derivations import Derivation
 from moldau.serialization.masks.paths import FieldPaths
+from moldau.serialization.masks.rules import MaskingRules
 from moldau.serialization.registry_client import registry_client
 
 _RECHECK_S = 15.0  # how long a rejected login, the tenants and the field names of schemas are remembered
@@ -53,6 +54,11 @@ class OriginLogin:
             with BrokerPool(self.connection) as brokers:
                 self._tenants = time.monotonic() + _RECHECK_S, visible_tenants(brokers)
         return self._tenants[1]
+
+    def by_full_name(self, rules: MaskingRules) -> MaskingRules:
+        """Return rules that take full names, and that also match a name without its tenant's prefix."""
+        # Every topic that a tenant can read has such a prefix.
+        return rules.also_by(lambda name: other_name(name, "", lambda: None if self.prefix else self.tenants()))
 
     def is_accepted(self) -> bool:
         """Return whether the broker accepts the login. Raise Unreachable if no broker responds."""

@@ -12,7 +12,6 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
 
-from moldau.client.admin.tenancy import other_name
 from moldau.client.config import Connection
 from moldau.client.net.idle_links import IdleLinks
 from moldau.client.net.user_logins import LoginTarget
@@ -73,7 +72,7 @@ class MaskResolver:
     def __init__(self, rules: MaskingRules, user: OriginLogin, server: OriginLogin | None = None) -> None:
         self._user = OriginSnapshot(user)
         self._server = server
-        self._rules = rules.also_by(self._name_in_tenant)
+        self._rules = user.by_full_name(rules)
         self._follows = bool(rules) and rules.follows_origins
         self._sharing_prefixes: set[str] = set()  # of the tenants whose shared topics were found
 
@@ -162,11 +161,6 @@ class MaskResolver:
             source = self._sources.names_by_id.get(source.removeprefix(BY_ID), source)
             self._sharing_prefixes.add(source.partition(NAME_SEPARATOR)[0] + NAME_SEPARATOR)
         return Derivation(row.topic.removeprefix(OUTSIDE), row.part, source.removeprefix(OUTSIDE), row.source_part)
-
-    def _name_in_tenant(self, full_name: str) -> str:
-        """Return a topic's name without its tenant's prefix. Every topic that a tenant can read has such a prefix."""
-        login = self._user.login
-        return other_name(full_name, "", lambda: None if login.prefix else login.tenants())
 
     def _source_mask(self, root: str, name: str) -> TopicMask:
         """Return the rules that name `root` or one of its sources.

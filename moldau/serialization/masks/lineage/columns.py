@@ -128,7 +128,7 @@ class _ColumnTrace:
         self._topic = topic
         self._column = column
         self._notes: list[str] = []
-        self._rules = survey.by_full_name(masks.rules)
+        self._rules = survey.login.by_full_name(masks.rules)
         self._resolver = masks.resolver(survey.login.connection, registry)
         self._resolver.load(survey.topics)
         self._origins = {name: self._resolver.derivations(name) for name in survey.topics}

@@ -20,7 +20,7 @@ def find_exposures(rules: MaskingRules, connection: Connection, registry: str = 
     survey = ClusterSurvey(connection, registry)
     with closing(ServerMasks(rules.following_origins())) as masks:
         followed = masks.resolver(connection, registry).masks(survey.topics)
-    return list(_exposures(survey, survey.by_full_name(rules), followed))
+    return list(_exposures(survey, survey.login.by_full_name(rules), followed))
 
 
 def _exposures(survey: ClusterSurvey, rules: MaskingRules, followed: dict[str, TopicMask]) -> Iterator[str]:

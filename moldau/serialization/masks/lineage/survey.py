@@ -8,7 +8,6 @@ from functools import cached_property
 from typing import NamedTuple
 
 from moldau.client.admin.metadata import all_topics
-from moldau.client.admin.tenancy import other_name
 from moldau.client.admin.tenants import visible_tenants
 from moldau.client.config import Connection
 from moldau.client.connect_rest import ConnectorStatus, connector_topics, sink_group
@@ -105,11 +104,6 @@ class ClusterSurvey:
                 if group.startswith(prefix + SINK_GROUP_PREFIX):
                     sinks.setdefault(prefix + group.removeprefix(prefix + SINK_GROUP_PREFIX), set()).update(topics)
         return sinks
-
-    def by_full_name(self, rules: MaskingRules) -> MaskingRules:
-        """Return rules that take full names, and that also match a name without its tenant's prefix."""
-        login = self.login
-        return rules.also_by(lambda name: other_name(name, "", lambda: None if login.prefix else login.tenants()))
 
     def as_shown(self, topic: str, mask: TopicMask, own: TopicMask) -> TopicMask:
         """Return a mask as it applies to a topic's records. `own` has the rules that name the topic or its share."""
