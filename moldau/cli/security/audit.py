@@ -15,7 +15,7 @@ import click
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import output_option
 from moldau.cli.common.output import emit_object, emit_pages, message
-from moldau.security.audit.access_report import AccessReport, period_of_days, shown_time
+from moldau.client.audit.access_report import AccessReport, period_of_days, shown_time
 from moldau.security.audit.events import AuditEventType
 from moldau.security.audit.journal import first_sequence
 from moldau.security.audit.selection import lines_of_node, tenants_of
@@ -117,12 +117,15 @@ def show_log(paths: tuple[str, ...], tenant: str | None, kind: str | None, outpu
 @click.option("--topic", required=True, metavar="NAME", help="The topic. A tenant's topic is named TENANT.TOPIC.")
 @click.option("--since", type=DAY, metavar="YYYY-MM-DD", help="The first day, in UTC. Default: a week before the last.")
 @click.option("--until", type=DAY, metavar="YYYY-MM-DD", help="The last day, in UTC. Default: today.")
+@click.option("--no-copies", is_flag=True, help="Leave out the readers of topics that are derived from the topic.")
 @output_option
-def show_access(paths: tuple[str, ...], topic: str, since: datetime | None, until: datetime | None, output: str) -> int:
-    """Show who read and wrote a topic.
+def show_access(
+    paths: tuple[str, ...], topic: str, since: datetime | None, until: datetime | None, no_copies: bool, output: str
+) -> int:
+    """Show who read and wrote a topic, and who read its copies.
 
     The brokers need moldau.audit.authorization=all. Name the directories of all brokers, or use - to read the output
-    of `moldau consume` on the audit topic. Warnings name the times that the log does not cover.
+    of `moldau consume` on the audit topic. Warnings name the times and the copies that the log does not cover.
 
     \b
     Example:
@@ -132,11 +135,12 @@ def show_access(paths: tuple[str, ...], topic: str, since: datetime | None, unti
         period = period_of_days(since.date() if since else None, until.date() if until else None, datetime.now(UTC))
     except ValueError as error:
         raise click.UsageError(str(error)) from None
-    report = AccessReport(topic, period)
+    report = AccessReport(topic, period, with_copies=not no_copies)
     with ExitStack() as stack:
         for _, lines in _files(paths, stack):
             for line in lines:
                 report.add(line)
+    accesses = report.accesses()
     rows = (
         {
             "principal": _escaped(access.principal),
@@ -144,12 +148,19 @@ def show_access(paths: tuple[str, ...], topic: str, since: datetime | None, unti
             "operation": _escaped(access.operation),
             "first": shown_time(access.first),
             "last": shown_time(access.last),
+            "topic": _escaped(access.topic),
+            "deleted_tenants": list(map(_escaped, access.deleted_tenants)),
         }
-        for access in report.accesses()
+        for access in accesses
     )
-    emit_pages(output, ("principal", "host", "operation", "first", "last"), rows)
+    columns = ["principal", "host", "operation", "first", "last"]
+    if any(access.topic != topic for access in accesses):
+        columns.append("topic")
+    if any(access.deleted_tenants for access in accesses):
+        columns.append("deleted_tenants")
+    emit_pages(output, columns, rows)
     for warning in report.warnings():
-        message(f"warning: {warning}")
+        message(f"warning: {_escaped(warning)}")
     return Exit.OK
 
 
@@ -165,6 +176,8 @@ def _events(files: Iterable[tuple[str, Iterable[bytes]]]) -> Iterator[dict[str, 
                     what.insert(0, "{topic}-{partition} from {before} to {after}".format(**data))
                 if "operation" in data:
                     what.append("{operation} on topic {topic}".format(**data))
+                if "origins" in data:
+                    what.append("topic {topic} has the id {topic_id}".format(**data))
                 denials = (
                     "denied {operation} on {resource} {name}".format(**denial) for denial in data.get("denied", ())
                 )

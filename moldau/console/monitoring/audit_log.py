@@ -124,6 +124,10 @@ def _action(kind: str, data: Mapping[str, Any]) -> str:
         return "; ".join(_denied(data.get("denied") or ()))
     if kind == "access":
         return f"{data.get('operation')} on topic {data.get('topic')}"
+    if kind == "origins":
+        return f"the id and the origins of topic {data.get('topic')}"
+    if kind == "tenant":
+        return f"tenant {data.get('tenant')} has the id {data.get('tenant_id')}"
     if kind == "administration":
         return str(data.get("request") or "")
     if kind == "limit":

@@ -7,12 +7,12 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from moldau.client.admin.metadata import topic_metadata
+from moldau.client.audit.access_report import AccessReport, Period, TopicAccess, shown_time
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.errors import UNKNOWN_TOPIC, Unreachable
 from moldau.client.model import EARLIEST, LATEST
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.security.audit.access_report import AccessReport, Period, TopicAccess, shown_time
 
 SEARCH_S = 25.0
 

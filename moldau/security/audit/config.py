@@ -16,6 +16,8 @@ CHANGES = "changes"
 DROP = "drop"
 REFUSE = "refuse"
 DAY_MS = 86_400_000
+ACCESS_TOPICS = "moldau.audit.authorization.topics"
+LOG_ORIGINS = "moldau.audit.authorization.origins"
 
 
 def _pattern_problem(pattern: str) -> str | None:
@@ -54,7 +56,7 @@ class AuditConfig:
         "reads and writes of topics.",
     )
     access_topics: str = option(
-        "moldau.audit.authorization.topics",
+        ACCESS_TOPICS,
         ".*",
         check=_pattern_problem,
         doc="A regular expression for the topics whose permitted reads and writes are logged. It must match the whole "
@@ -66,6 +68,12 @@ class AuditConfig:
         at_least=1000,
         at_most=DAY_MS,
         doc="A broker logs one permitted read and one permitted write per user, address and topic in this time.",
+    )
+    logs_origins: bool = option(
+        LOG_ORIGINS,
+        False,
+        doc="Whether a log of permitted reads and writes also records from which topics each topic is derived. The "
+        "report for a topic then includes the readers of its copies.",
     )
     administration: str = option(
         "moldau.audit.administration",

@@ -64,6 +64,11 @@ class AuditEventQueue:
             return False
         return self.failing or self.waiting_bytes >= self._config.queue_bytes_max // 2
 
+    @property
+    def has_spare_room(self) -> bool:
+        """Whether an event that could wait may be added now, without delaying reads and writes or blocking logins."""
+        return not self._is_closed and self.waiting_bytes < self._config.queue_bytes_max // 8
+
     def authenticated(self, host: str, data: Mapping[str, Any], *, failed: bool) -> None:
         """Log a successful or failed login."""
         wanted = self._config.authentication
@@ -97,6 +102,10 @@ class AuditEventQueue:
 
     def interval_began(self, data: Mapping[str, Any]) -> None:
         self._add(AuditEventType.INTERVAL, data)
+
+    def described(self, kind: AuditEventType, data: Mapping[str, Any]) -> None:
+        """Log the state of a tenant or a topic. The caller must wait for `has_spare_room`."""
+        self._add(kind, data)
 
     def administered(self, data: Mapping[str, Any]) -> None:
         self._add(AuditEventType.ADMINISTRATION, data)

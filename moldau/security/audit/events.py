@@ -28,6 +28,8 @@ class AuditEventType(Enum):
     AUTHORIZATION = "authorization"
     ACCESS = "access"  # a permitted read or write of a topic
     INTERVAL = "interval"  # an interval begins, in which each access is logged once
+    ORIGINS = "origins"  # a topic's id, and its declaration of the topics from which it is derived
+    TENANT = "tenant"  # a tenant's id
     ADMINISTRATION = "administration"
     LIMIT = "limit"  # a request was rejected because its tenant had reached a limit
     MOVE = "move"  # the balancer moved a replica; logged by the active controller

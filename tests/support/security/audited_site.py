@@ -35,11 +35,15 @@ class AuditedSite:
         self._clock.shift_ms += HOUR_MS
         self.site.server.on_loop(self._auditor.accesses.tick)
 
-    def events(self, topic):
-        """Return the data of all access events about a topic."""
+    def all_events(self):
         wait_until(lambda: not self._auditor.trail.waiting_bytes)
         lines = [line for path in sorted(self.directory.iterdir()) for line in path.read_bytes().split(b"\n")[:-1]]
-        return [event["data"] for event in map(json.loads, lines) if event["data"].get("topic") == topic]
+        return list(map(json.loads, lines))
+
+    def events(self, topic):
+        """Return the data of all access events about a topic."""
+        accesses = (event["data"] for event in self.all_events() if event["type"] == "moldau.audit.access")
+        return [data for data in accesses if data["topic"] == topic]
 
     def users(self, operation, topic):
         return [
@@ -54,7 +58,8 @@ def audited_site(directory):
         "moldau.audit.topic": "audit",
         "log.message.timestamp.after.max.ms": str(72 * HOUR_MS),
         "moldau.audit.authorization": "all",
-        "moldau.audit.authorization.topics": r"(red\.)?topic-\w+",
+        "moldau.audit.authorization.topics": r"(\w+\.)?topic-\w+",
+        "moldau.audit.authorization.origins": "true",
     }
     clock = HourClock()
     with tenant_broker(directory / "data", settings, ["red"], clock=clock, plain=True) as site:

@@ -7,6 +7,7 @@ from datetime import UTC, date, datetime
 
 from starlette.responses import Response
 
+from moldau.client.audit.access_report import Period, period_of_days, shown_time
 from moldau.client.errors import UnsupportedApi
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.console.errors import PageError
@@ -14,7 +15,6 @@ from moldau.console.monitoring.audit_log import SETTING, AuditPage, audit_topic,
 from moldau.console.monitoring.topic_access import search_accesses
 from moldau.console.page import Audience, ConsolePage, PageContext
 from moldau.core.base.errors import KafkaError
-from moldau.security.audit.access_report import Period, period_of_days, shown_time
 
 PAGE = ConsolePage("/audit", "Audit log", audience=Audience.OPERATORS)
 TOPIC_NAME_MAX = 249

@@ -10,6 +10,7 @@ from __future__ import annotations
 from copy import copy
 
 from moldau.core.base.java_regex import compile_java
+from moldau.core.server.audit.catalog_events import CatalogEvents
 from moldau.core.server.dispatch.logins.login_events import peer_fields
 from moldau.core.server.dispatch.services import BrokerServices, ClientIdentity
 from moldau.security.audit.config import DAY_MS, AuditConfig
@@ -28,24 +29,32 @@ class AccessEvents:
         self._trail = trail
         self._services = services
         self._topics = compile_java(config.access_topics)
-        self._seen: set[tuple[str, str, str, str]] = set()
+        self._seen: set[tuple[str, str, str, str, bytes]] = set()
+        self._catalog = CatalogEvents(trail, logs_origins=config.logs_origins)
         self._started_ms = services.clock.wall_ms()
         self._interval = interval_at(self._started_ms, config.access_interval_ms)
         self._is_announced = False
+        self._has_announced_copies = False
 
     def permitted(self, client: ClientIdentity, operation: str, topic: str) -> None:
         """Log that the client may "read" or "write" a topic, unless this interval already has that event."""
-        key = (client.principal, client.client_host, operation, topic)
-        if key in self._seen or topic not in client.image.topics_by_name:
+        image = client.image
+        if (stored := image.topics_by_name.get(topic)) is None:
+            return
+        # The key has ids, because a new tenant or topic may take the name of a deleted one within an interval.
+        tenant = client.tenant
+        key = (client.principal, tenant.id if tenant else "", client.client_host, operation, stored.id)
+        if key in self._seen:
             return
         if len(self._seen) >= REMEMBERED_MAX:
             self._seen.clear()
         self._seen.add(key)
+        self._catalog.accessed(image, topic)
         if self._topics.fullmatch(topic):
             fields = {**peer_fields(client), "operation": operation, "topic": topic}
-            owner = owner_of(client.image.tenants, topic)
+            owner = owner_of(image.tenants, topic)
             if owner is not None and owner.name != fields.get("tenant"):
-                fields["tenants"] = [owner.name]
+                fields |= {"tenants": [owner.name], "owner_id": owner.id}
             self._trail.accessed(fields)
 
     def tick(self) -> None:
@@ -56,11 +65,18 @@ class AccessEvents:
             self._seen.clear()
             self._services.authorizer = copy(self._services.authorizer)
             self._is_announced = False
-        if not self._is_announced:
-            self._is_announced = True
-            since = time_text(max(self._interval.start, self._started_ms))
-            until = time_text(self._interval.stop)
-            self._trail.interval_began({"topics": self._config.access_topics, "since": since, "until": until})
+        self._catalog.tick(self._services.controller.image, now_ms)
+        if not self._is_announced or (self._catalog.derived_topics and not self._has_announced_copies):
+            self._announce()
+
+    def _announce(self) -> None:
+        """Log the interval. Its number of derived topics tells a report whether the log has the origins of them all."""
+        derived = self._catalog.derived_topics
+        self._is_announced = True
+        self._has_announced_copies = derived > 0
+        since = time_text(max(self._interval.start, self._started_ms))
+        fields = {"topics": self._config.access_topics, "since": since, "until": time_text(self._interval.stop)}
+        self._trail.interval_began({**fields, "derived_topics": derived} if derived else fields)
 
 
 def interval_at(now_ms: int, length_ms: int) -> range:

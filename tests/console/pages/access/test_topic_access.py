@@ -3,13 +3,14 @@
 import pytest
 
 from moldau.console.monitoring import topic_access
+from moldau.core.protocol.derivations import copy_of, encode_item
 from moldau.core.protocol.messages import delete_records
 from tests.console.pages.access.test_tenants import log_in
 from tests.support.console.asgi_client import Web
 from tests.support.security.audited_site import audited_site
 from tests.support.tenants import ROOT
 from tests.support.wire import batches
-from tests.support.wire.simple_requests import new_topic, produce
+from tests.support.wire.simple_requests import fetch_one, new_topic, produce
 
 pytestmark = pytest.mark.slow
 QUESTION = "/audit?topic=red.topic-1"
@@ -50,3 +51,12 @@ def test_the_page_says_what_it_could_not_search(audited, monkeypatch):
         assert "Older events have been deleted" in web.get(QUESTION).text
         monkeypatch.setattr(topic_access, "SEARCH_S", 0)
         assert "ran out of time" in web.get(QUESTION).text
+
+
+def test_the_page_has_the_readers_of_a_copy(audited):
+    with Web({"here": audited.site.root}) as web, audited.site.wire(ROOT) as wire:
+        declaration = encode_item("topic-2", copy_of("red.topic-1", "topic-2"))
+        fetch_one(wire, new_topic(wire, name="topic-2", moldau_origins=declaration))
+        assert audited.events("topic-2")
+        log_in(web, ROOT)
+        assert f"User:{ROOT} 127.0.0.1 read topic-2" in web.get(QUESTION).text

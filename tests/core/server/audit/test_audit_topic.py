@@ -7,13 +7,13 @@ import pytest
 
 from moldau.cli.main import run
 from moldau.client.admin.acls import create_acls
+from moldau.client.audit.access_report import period_of_days
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.console.monitoring.topic_access import search_accesses
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.batch import read_batches
 from moldau.core.server.audit.audit_topic import AuditTopic
 from moldau.security.acl_text import parse
-from moldau.security.audit.access_report import period_of_days
 from moldau.security.audit.config import AuditConfig
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.security.audited_site import audited_site

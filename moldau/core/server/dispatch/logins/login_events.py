@@ -48,7 +48,7 @@ def login_failed(ctx: ClientIdentity, mechanism: str, why: str, claimed: str | N
         fields = {
             **peer_fields(ctx),
             "principal": principal,
-            **_tenant_field(ctx, principal or ""),
+            **_tenant_fields(ctx, principal or ""),
             "mechanism": mechanism,
             "result": "failure",
             "reason": why,
@@ -56,16 +56,16 @@ def login_failed(ctx: ClientIdentity, mechanism: str, why: str, claimed: str | N
         trail.authenticated(ctx.client_host, fields, failed=True)
 
 
-def _tenant_field(ctx: ClientIdentity, principal: str) -> dict[str, str]:
-    """Return the `tenant` field of an audit event, or no field if the principal has no tenant."""
+def _tenant_fields(ctx: ClientIdentity, principal: str) -> dict[str, str]:
+    """Return the fields `tenant` and `tenant_id` of an audit event, or no fields if the principal has no tenant."""
     if USER_SEPARATOR not in principal:
         return {}
     tenant = tenant_of_principal(ctx.services.controller.image.tenants, principal)
-    return {} if tenant is None else {"tenant": tenant.name}
+    return {} if tenant is None else {"tenant": tenant.name, "tenant_id": tenant.id}
 
 
 def peer_fields(ctx: ClientIdentity) -> dict[str, Any]:
     """Return the client's identity and address as fields of an audit event."""
     fields = {"principal": ctx.principal, "host": ctx.client_host, "listener": ctx.listener_name}
-    fields |= _tenant_field(ctx, ctx.principal)
+    fields |= _tenant_fields(ctx, ctx.principal)
     return fields if ctx.client_id is None else {**fields, "client_id": ctx.client_id[:CLIENT_ID_MAX]}

@@ -1,0 +1,1 @@
+"""Reads an audit log to report who accessed a topic and its copies."""
