@@ -109,6 +109,16 @@ NEW_DEFAULTS = (
     NewDefault(
         since="0.7",
         part=Part.BROKER,
+        key="moldau.audit.authorization.origins",
+        old="false",
+        new="true",
+        why="The report of who read a topic includes the readers of the views and other topics that derive from it.",
+        existing="`moldau audit access` prints more rows. A script gets only the topic's own rows with `--no-copies`.",
+        needs=("moldau.audit.authorization",),
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.BROKER,
         key="moldau.mirror.protect.local.tenants",
         old="false",
         new="true",

@@ -24,6 +24,8 @@ PROGRAM = 'from moldau.streams import App\napp = App("jobs"{})\napp.stream("in"{
 DEAD_LETTERS = ', dead_letters="dead"'
 PROJECT = """
 [broker]
+"moldau.audit.authorization" = "all"
+"moldau.audit.dir" = "audit"
 "sasl.enabled.mechanisms" = "SCRAM-SHA-512"
 "listener.name.sso.oauthbearer.sasl.oauthbearer.jwks.endpoint.url" = "file:///keys.json"
 "moldau.oauthbearer.tenant.claim.name" = "team"
