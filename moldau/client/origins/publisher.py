@@ -7,23 +7,23 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from hashlib import sha256
+from typing import TYPE_CHECKING
 
-from confluent_kafka import KafkaException
-
-from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.configs import append_to_topics
+from moldau.client.admin.metadata import topic_metadata
 from moldau.client.admin.propagation import retry_while
 from moldau.client.config import Connection
-from moldau.client.errors import UNKNOWN_TOPIC, error_text, raise_for_error
+from moldau.client.errors import UNKNOWN_TOPIC, raise_for_error
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.client.origins.store import ORIGINS_SUFFIX, StoredOrigins, declarations_in, describe_origins
-from moldau.client.producer.small_topics import append_records
+from moldau.client.origins.store import StoredOrigins, describe_origins
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.core.base.log_limiter import LogLimiter
 from moldau.core.protocol.derivations import Derivation, item_to_append
 from moldau.core.protocol.messages.describe_configs import ORIGINS_CONFIG
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
+
+if TYPE_CHECKING:
+    from moldau.client.origins.own_topic import OwnOriginsTopic
 
 logger = logging.getLogger("moldau.client")
 
@@ -37,6 +37,9 @@ _REJECTIONS = (
     ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
     ErrorCode.POLICY_VIOLATION,
     ErrorCode.INVALID_CONFIG,
+    ErrorCode.INVALID_REQUEST,
+    ErrorCode.INVALID_TOPIC_EXCEPTION,
+    ErrorCode.INVALID_REPLICATION_FACTOR,
 )
 _BEING_CREATED = (ErrorCode.LEADER_NOT_AVAILABLE, *UNKNOWN_TOPIC)
 
@@ -45,8 +48,8 @@ class OriginPublisher:
     """Keeps the declarations of one writer's topics complete. It is not thread-safe.
 
     `writer` is the name of the program or connector. `derivations_of` returns the derivations of one of its topics.
-    `declare` and `before_write` raise KafkaException or MoldauError if the cluster fails. The caller must then not
-    write, because the records would be shown without their masks.
+    `declare` and `before_write` raise MoldauError if the cluster fails. The caller must then not write, because the
+    records would be shown without their masks.
     """
 
     def __init__(
@@ -58,7 +61,9 @@ class OriginPublisher:
         self._planned: set[str] = set()
         self._written: set[str] = set()  # the topics that `before_write` has handled
         self._inherited: dict[str, frozenset[Derivation]] = {}  # the last known declaration of each source
+        self._denied_sources: set[str] = set()  # not asked for again, because the audit log would show each denial
         self._is_in_configs = False
+        self._own_topic: OwnOriginsTopic | None = None  # set once the broker has shown that it lacks the config
         self._due_s = 0.0
         self._warnings = LogLimiter(logger)
 
@@ -68,6 +73,13 @@ class OriginPublisher:
         self._written.clear()
         self._publish(self._connection, self._planned)
         self._due_s = time.monotonic() + REFRESH_S
+
+    def mark_changed(self, topic: str) -> None:
+        """Note that a topic has new derivations. `before_write` declares them, and `refresh` keeps them declared."""
+        if len(self._planned) < _REMEMBERED_MAX:
+            self._planned.add(topic)
+        self._written.discard(topic)
+        self._due_s = self._due_s or time.monotonic() + REFRESH_S
 
     def before_write(self, topic: str) -> None:
         """Declare a topic before its first record. Later calls for the same topic are cheap.
@@ -94,7 +106,7 @@ class OriginPublisher:
         self._due_s = time.monotonic() + REFRESH_S
         try:
             self._publish(replace(self._connection, timeout_s=_REFRESH_TIMEOUT_S), self._planned)
-        except (KafkaException, MoldauError) as error:
+        except MoldauError as error:
             logger.debug("%s cannot refresh the origins of its topics: %s", self._writer, error)
             self._due_s = time.monotonic() + _RETRY_S
 
@@ -114,25 +126,40 @@ class OriginPublisher:
     def _publish(self, connection: Connection, topics: Collection[str]) -> set[str]:
         """Append what the declarations of these topics lack. Return the topics that must be created first."""
         wanted = {topic: set(derivations) for topic in topics if (derivations := self._derivations_of(topic))}
-        sources = {row.source for derivations in wanted.values() for row in derivations}
-        if not wanted:
-            return set()
         try:
-            with BrokerPool(connection) as brokers:
-                stored = describe_origins(brokers, sorted(sources.union(wanted)))
-                self._is_in_configs |= stored.is_in_configs
-                if not self._is_in_configs and not stored.missing.issuperset(sources.union(wanted)):
-                    self._append_to_own_topic(wanted)
-                    return set()
-                self._inherit(stored, sources)
-                self._append_to_configs(brokers, stored, wanted)
-                return stored.missing
-        except (KafkaException, KafkaError) as error:
-            if (error.code if isinstance(error, KafkaError) else error.args[0].code()) not in _REJECTIONS:
+            missing = self._publish_in_configs(connection, wanted) if wanted and self._own_topic is None else set()
+            if self._own_topic is not None:
+                self._own_topic.append(wanted)
+        except KafkaError as error:
+            if error.code not in _REJECTIONS:
                 raise
+            if self._own_topic is not None:
+                self._own_topic.is_usable = False
             text = "%s cannot declare the origins of its topics, so the masks of its inputs do not apply to them: %s"
-            self._warnings.warn(text, self._writer, error_text(error))
+            self._warnings.warn(text, self._writer, error)
             return set()
+        return missing
+
+    def _publish_in_configs(self, connection: Connection, wanted: Mapping[str, set[Derivation]]) -> set[str]:
+        """Do the work of `_publish` on a Moldau broker. If the broker lacks the config, only set `_own_topic`."""
+        sources = {row.source for topic, rows in wanted.items() for row in rows if row.source != topic}
+        sources -= self._denied_sources
+        asked = sources.union(wanted)
+        with BrokerPool(connection) as brokers:
+            stored = describe_origins(brokers, sorted(asked))
+            denied = asked - stored.texts.keys() - stored.missing
+            self._is_in_configs |= stored.is_in_configs
+            # A Moldau broker shows this config to everybody who may describe the topic.
+            if not self._is_in_configs and (stored.texts or _may_describe_any(brokers, denied)):
+                from moldau.client.origins.own_topic import OwnOriginsTopic
+
+                self._own_topic = OwnOriginsTopic(self._connection, self._writer)
+                return set()
+            self._denied_sources |= denied - wanted.keys()
+            self._planned -= denied
+            self._inherit(stored, sources)
+            self._append_to_configs(brokers, stored, wanted)
+            return stored.missing
 
     def _inherit(self, stored: StoredOrigins, sources: Iterable[str]) -> None:
         """Remember the declarations of the sources. After a change, topics outside the plan are declared again."""
@@ -148,22 +175,16 @@ class OriginPublisher:
         items = {}
         for topic in wanted.keys() & stored.texts.keys():
             sources = {row.source for row in wanted[topic]} - {topic}
-            derivations = wanted[topic].union(*(self._inherited[source] for source in sources))
+            derivations = wanted[topic].union(*(self._inherited.get(source, ()) for source in sources))
             if item := item_to_append(topic, stored.texts[topic], derivations):
                 items[topic] = item
-        for result in append_to_topics(brokers.any, ORIGINS_CONFIG, items) if items else ():
+        results = append_to_topics(brokers.any, ORIGINS_CONFIG, items) if items else []
+        # Without this, `refresh` would repeat a rejected request forever.
+        self._planned -= {result.resource_name for result in results if result.error_code in _REJECTIONS}
+        for result in results:
             raise_for_error(result.error_code, result.error_message, resource=f"topic {result.resource_name}")
 
-    def _append_to_own_topic(self, wanted: Mapping[str, set[Derivation]]) -> None:
-        """Store the derivations as Apache Kafka allows it. Readers find those of the sources in other such topics."""
-        store = self._writer + ORIGINS_SUFFIX
-        cluster = Admin(self._connection)
-        texts = declarations_in(self._connection, [store] if cluster.has_topic(store) else [])
-        items = {topic: item_to_append(topic, texts.get(topic, ""), rows) for topic, rows in wanted.items()}
-        records = [
-            (f"{topic} {sha256(item.encode()).hexdigest():.16}".encode(), item.encode())
-            for topic, item in items.items()
-            if item
-        ]
-        if records:
-            append_records(self._connection, cluster, store, records, {"cleanup.policy": "compact"})
+
+def _may_describe_any(brokers: BrokerPool, topics: Collection[str]) -> bool:
+    results = topic_metadata(brokers, sorted(topics)).topics if topics else ()
+    return any(not result.error_code or result.error_code in _BEING_CREATED for result in results)
