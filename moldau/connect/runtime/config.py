@@ -17,6 +17,7 @@ from typing import Any
 from moldau.client.config import from_java
 from moldau.client.connector_secrets import hide_value
 from moldau.client.declarative.items import INTERNAL_TOPICS
+from moldau.client.origins.store import ORIGINS_SUFFIX
 from moldau.connect.connector import Connector, SourceConnector, stop_unstarted
 from moldau.connect.converters import Converter
 from moldau.connect.patterns import DEFAULT_TIMEOUT_MS
@@ -201,7 +202,7 @@ class SinkSettings(_CommonSettings):
 
         def matches(topic: str) -> bool:
             is_internal = topic in (*INTERNAL_TOPICS, self.dead_letters) or topic.startswith(CUT_TOPIC_PREFIX)
-            return not is_internal and bool(pattern.fullmatch(topic))
+            return not (is_internal or topic.endswith(ORIGINS_SUFFIX)) and bool(pattern.fullmatch(topic))
 
         return matches
 

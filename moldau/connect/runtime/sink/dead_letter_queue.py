@@ -7,9 +7,11 @@ headers give their origin and the error.
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum
+from functools import cached_property
 from typing import Any, NamedTuple
 
 from confluent_kafka import KafkaError, KafkaException, Message, Producer
@@ -21,6 +23,7 @@ from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, requi
 from moldau.client.pipeline.model import RecordPosition
 from moldau.client.producer.batch_limit import batch_settings
 from moldau.connect.runtime.config import ConnectorConfig, SinkSettings
+from moldau.connect.runtime.sink.dead_letter_origins import DeadLetterOrigins
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, WorkerTask
 from moldau.serialization.copy_origin import OriginMarker
 from moldau.worker.failures import caused_by, reported_error
@@ -85,6 +88,16 @@ class DeadLetterQueue:
         if self.settings.dead_letters is not None:
             self._keep(self.settings.dead_letters, message, self._headers(message, failure))
 
+    def declare_inputs(self, topics: Iterable[str]) -> None:
+        """Keep the origins of the dead letter topic up to date. Call it regularly with the topics that are read."""
+        if self.settings.dead_letters is not None:
+            self._declaration.refresh(topics)
+
+    @cached_property
+    def _declaration(self) -> DeadLetterOrigins:
+        writer = self.connection.with_settings(self.config.dead_letter_client)
+        return DeadLetterOrigins(writer, self.config.name, self.settings.dead_letters or "")
+
     def flush(self) -> None:
         """Wait until the dead letters are stored, or raise KafkaException. Call this before committing offsets."""
         if self._producer is None:
@@ -105,6 +118,7 @@ class DeadLetterQueue:
         """Send a copy of a message to the dead letter topic, waiting while the producer's queue is full."""
         if self._producer is None:
             self._producer = self._open(topic)
+        self._declaration.before_write(message.topic() or "")
         while True:
             try:
                 self._producer.produce(topic, message.value(), message.key(), headers=headers)

@@ -373,6 +373,7 @@ class SinkTask:
             if messages or self._held:
                 self._take(messages)
             self._chain.warn_of_missing_fields(is_last_call=False)
+            self._dead.declare_inputs(place.topic for place in self._assigned)
             if not is_paused and not self._target.retries.left_s:
                 self._do_what_is_due()
                 self._follow_suspects()

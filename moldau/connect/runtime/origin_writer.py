@@ -1,0 +1,22 @@
+"""Creates the publisher with which a connector declares the origins of the topics that it writes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection
+
+from moldau.client.config import Connection
+from moldau.client.origins.publisher import OriginPublisher
+from moldau.core.protocol.derivations import Derivation
+
+_NOT_IN_TOPIC_NAME = re.compile(r"[^A-Za-z0-9._-]")
+
+
+def origin_publisher(
+    connection: Connection, connector: str, derivations_of: Callable[[str], Collection[Derivation]]
+) -> OriginPublisher:
+    """Return a connector's publisher. On Apache Kafka, it writes to the topic `connect-NAME-moldau-origins`.
+
+    That name does not start with the connector's name, because consumers often subscribe to such a prefix.
+    """
+    return OriginPublisher(connection, f"connect-{_NOT_IN_TOPIC_NAME.sub('_', connector)}", derivations_of)
