@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar
 
+from moldau.connect.log_keys import LOG_KEY_COPIES
+from moldau.connect.part_copies import PartCopy
 from moldau.connect.records import Offsets, Position, Positions, SinkRecord, SourceBatch, TopicPartition
 from moldau.connect.settings import BadSettings, declared, parse_settings
 from moldau.core.base.errors import ConfigError
@@ -250,6 +252,17 @@ class SourceConnector(Connector, ABC):
         For internal use.
         """
         return False
+
+    def part_copies_of(self, topic: str) -> Iterable[PartCopy]:
+        """Return where the records that were polled for a topic repeat their fields, such as in the key.
+
+        For internal use.
+
+        Args:
+            topic: The records' topic before the transforms.
+        """
+        del topic
+        return LOG_KEY_COPIES if self.gives_log_keys else ()
 
     def rewound_position(self, position: Position) -> Position | None:
         """Return the position that makes the source read all its input again. None deletes the stored position.

@@ -18,9 +18,15 @@ from typing import Any
 import msgspec
 
 from moldau.connect.log_records import has_log_fields
+from moldau.connect.part_copies import PartCopy
+from moldau.core.protocol import derivations
 
 HEADER = "moldau.log"
 ORIGIN_FIELDS = ("file", "sender", "host")
+LOG_KEY_COPIES = (
+    *(PartCopy(derivations.KEY, field) for field in ORIGIN_FIELDS),
+    PartCopy(derivations.HEADER + HEADER, derivations.KEY),
+)
 
 
 @lru_cache(4096)

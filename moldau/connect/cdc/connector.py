@@ -10,10 +10,11 @@ import logging
 import re
 import uuid
 import zlib
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import ClassVar, TypeVar
 
+from moldau.client.origins.store import captured_derivations
 from moldau.client.views.captured_tables import topic_name
 from moldau.connect.cdc.masks import is_mask_setting, mask_rule
 from moldau.connect.cdc.names import Patterns, Selection, TableId
@@ -22,12 +23,16 @@ from moldau.connect.cdc.table_rereads import TableHistory
 from moldau.connect.connector import SourceConnector
 from moldau.connect.converters.types_header import BINARY_HEADER
 from moldau.connect.destinations import Destinations
+from moldau.connect.part_copies import PartCopy
 from moldau.connect.records import TOPIC_NAME, Partition, Position
 from moldau.connect.settings import BadSettings, Secret, Setting, checking, collecting, under
 from moldau.connect.strict_masks import STRICT_MASKS
 from moldau.core.base.log_limiter import LogLimiter
+from moldau.core.protocol.derivations import HEADER, KEY
 
 logger = logging.getLogger("moldau.connect")
+
+_KEY_HEADERS = ("__debezium.oldkey", "__debezium.newkey")  # an update that changes the key has the other key here
 
 T = TypeVar("T")
 
@@ -503,6 +508,12 @@ class CaptureSource(SourceConnector):
         """Return the columns of a table's record keys: the match of `message.key.columns`, or else the primary key."""
         rules = [pattern for tables, keys in self._keys if tables.match(str(table)) for pattern in keys]
         return list(dict.fromkeys(name for rule in rules for name in columns if rule.match(name))) or primary_key
+
+    def part_copies_of(self, topic: str) -> Iterator[PartCopy]:
+        for table, key in self.history.key_fields.get(topic, {}).items():
+            renames = [(old, new) for old, new, _ in self.history.renames(table) if new]
+            yield from (PartCopy(row.part, row.source_part) for row in captured_derivations(topic, key, renames))
+            yield from (PartCopy(HEADER + name, KEY) for name in _KEY_HEADERS)
 
     def topic(self, *parts: str) -> str:
         """Return the topic name that consists of `topic.prefix` and these parts."""

@@ -114,6 +114,8 @@ class TableEvents:
         self.column_names = [columns[field.at].name for field in self.fields]
         source_types = {field.name: MASKED if field.mask else columns[field.at].source_type for field in self.fields}
         connector.history.source_types[table] = {name: kind for name, kind in source_types.items() if kind}
+        keys = connector.history.key_fields.setdefault(self.topic, {}).setdefault(table, [])
+        keys += [field.name for field in self.key_fields if field.name not in keys]
         for used in (self.key_fields, self.fields):
             _require_distinct(table, columns, used)
         self.key_schema = self._struct("Key", self.key_fields) if self.key_fields else None

@@ -96,6 +96,7 @@ class TableHistory:
         self.on_altered: Callable[[TableId], None] = lambda _: None
         self.has_other_tables = False  # set when a table is added or removed, until the declarations are reviewed
         self.source_types: dict[TableId, dict[str, SourceType]] = {}  # the newest ones, for the declarations
+        self.key_fields: dict[str, dict[TableId, list[str]]] = {}  # of all layouts so far, by topic and table
         self._entries: dict[TableId, _Entry] = {}
         self._headers: dict[TableId, TableHeaders] = {}
         self._tables: dict[str, TableId | None] = {}  # by topic

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from moldau.connect.part_copies import PartCopy
 from moldau.connect.records import SameKeyRecords, Schema
 from moldau.connect.settings import declared, parse_settings
 from moldau.core.base.log_limiter import LogLimiter
@@ -151,6 +152,8 @@ class Transform(_Configured, ABC):
     changed_fields: Collection[str] = ()  # the fields that it may give another value
     parsed_fields: Collection[str] = ()  # the fields whose text it parses into other fields
     inputs: Mapping[str, Collection[str]] = {}  # the fields that each added field is computed from
+    part_copies: Collection[PartCopy] = ()  # the other places to which it copies data, such as the key or a header
+    moves_fields = False  # whether it changes how the value's fields are nested
 
     # The following attributes describe the other transforms (steps) of the connector. They are set after `prepare`.
     later_fields: Collection[str] = ()  # the field names that later steps use

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Collection, Hashable, Mapping, Sequence, Set
 from contextlib import suppress
-from itertools import groupby
+from itertools import groupby, product
 from operator import attrgetter
 from typing import Any, NamedTuple
 
@@ -33,6 +33,7 @@ _SAME_KEY = (
     "upserting sink may keep only the last piece. To avoid the split, raise record.max.bytes."
 )
 _FIELDS = attrgetter(*SourceRecord.__struct_fields__)  # Record begins with the same fields
+_TOPIC = attrgetter("topic")
 _PARTS = attrgetter("key", "value", "headers")
 _ONLY_VALUE = attrgetter("topic", "timestamp", "headers", "value_schema", "key_schema", "partition")
 
@@ -77,6 +78,10 @@ def to_record(record: SourceRecord) -> Record:
     return Record(*_FIELDS(record))
 
 
+def _topics_of(records: Sequence[SourceRecord]) -> set[str]:
+    return {records.topic} if isinstance(records, SameKeyRecords) and records else set(map(_TOPIC, records))
+
+
 def before_split(records: Sequence[SourceRecord]) -> Sequence[SourceRecord]:
     """Return the records as they were before oversized values were split, or the same object if none was."""
     if not isinstance(records, SameKeyRecords) or not isinstance(records.values, SplitValues):
@@ -99,6 +104,7 @@ class SourceConversion:
         # The current batch and its transformed records. They are kept so that a retried conversion does not run the
         # transforms again.
         self._pending: tuple[Sequence[SourceRecord], _Transformed] | None = None
+        self._last_origins: tuple[Sequence[Any], Sequence[int]] = (), ()  # of the last batch that had transforms
         self._types: TypeHeaders | None = None
         if hasattr(config.kind, "sends_types_header"):  # the source is a change data capture connector
             source: Any = config.make()
@@ -153,8 +159,19 @@ class SourceConversion:
                     keys.add(after)
             log_headers = log_headers._replace(origin_keys=keys)
         result = self._counted(self._pending[1], log_headers)
+        self._last_origins = self._pending[1][:2]
         self._pending = None
         return result
+
+    def routes(self, given: Sequence[SourceRecord], converted: Sequence[SourceRecord]) -> set[tuple[str, str]]:
+        """Return the pairs of a record's topic before and after the transforms, for the last call of `convert`."""
+        written = _topics_of(converted)
+        if not self.chain or not written:
+            return {(topic, topic) for topic in written}
+        if len(read := _topics_of(given)) == 1:
+            return set(product(read, written))
+        pairs = {(given[origin].topic, record.topic) for record, origin in zip(*self._last_origins, strict=True)}
+        return {pair for pair in pairs if pair[1] in written}  # a record with an invalid topic is not written
 
     def _log_headers(self, records: Sequence[SourceRecord]) -> _LogHeaders:
         """Choose the headers that tell sinks that a batch holds log records.

@@ -45,6 +45,7 @@ from moldau.connect.runtime.outage import RegistryOutage
 from moldau.connect.runtime.source import stored_stop
 from moldau.connect.runtime.source.cuts import CutTracker, prepare_cut_topic
 from moldau.connect.runtime.source.source_conversion import SourceConversion
+from moldau.connect.runtime.source.source_origins import SourceOrigins
 from moldau.connect.runtime.source.table_declarations import TableDeclarations
 from moldau.connect.runtime.source.topic_creation import TopicCreation
 from moldau.connect.runtime.source.worker_destinations import WorkerDestinations
@@ -105,6 +106,7 @@ class SourceTask:
         self._conversion = SourceConversion(config, task)
         self._destinations = WorkerDestinations(self._conversion.chain, connection)
         self._new_topics = TopicCreation(self._settings.topic_creation, connection.with_settings(config.admin_client))
+        self._origins = SourceOrigins(connection.with_settings(config.client), config.name, self._conversion.chain)
         self._longest_s = longest_s
         # Leave a margin of 1 %, because compression slightly enlarges incompressible data.
         self._batch_bytes = None if batch_bytes is None else max(1, batch_bytes - batch_bytes // 100 - _HEADER_BYTES)
@@ -366,6 +368,7 @@ class SourceTask:
             if not self._new and abs(time.time() - self._task.progress_s) >= _POLL_S:
                 self._task.note_progress(time.time(), source.unreadable_inputs)
             self._declare_tables()
+            self._origins.refresh()
             self._conversion.chain.warn_of_missing_fields(is_last_call=False)
             if batch is None and self._task.once:
                 break
@@ -410,6 +413,7 @@ class SourceTask:
         if self._declarations is not None:
             self._declarations.note(batch.records)
         self._new_topics.ensure(_topics(records))
+        self._origins.before_write(source, self._conversion.routes(batch.records, records))
         self._begin()
         if self._tracer is None or not records:
             self._produce(records)

@@ -14,6 +14,7 @@ from msgspec import structs
 from sqlalchemy.types import TypeEngine
 
 from moldau.connect.connector import SourceConnector
+from moldau.connect.part_copies import PartCopy
 from moldau.connect.records import TOPIC_NAME, Position, Positions, SourceBatch
 from moldau.connect.sql.address import Address
 from moldau.connect.sql.database import Database, QueryText, SqlTable, TableName
@@ -23,6 +24,7 @@ from moldau.connect.sql.source.settings import SqlSourceSettings
 from moldau.connect.sql.source.stored_schema import APPLIES_SCHEMA, began_without_schema
 from moldau.connect.sql.source.time_fields import MICROSECONDS, MICROSECONDS_TEXT
 from moldau.core.base.log_limiter import LogLimiter
+from moldau.core.protocol.derivations import KEY
 
 logger = logging.getLogger("moldau.connect")
 
@@ -60,6 +62,10 @@ class SqlSource(SqlSourceSettings, SourceConnector):
             names = self.selection().tables(self._database, self._is_readable)
         tasks = max(1, min(tasks_max, len(names)))
         return [{"tables": json.dumps(names[first::tasks])} for first in range(tasks)]
+
+    def part_copies_of(self, topic: str) -> list[PartCopy]:
+        del topic
+        return [PartCopy(KEY, name.replace('"', "").replace("`", "")) for name in self.key]
 
     def _source_address(self, positions: Positions) -> Address:
         """Return the address to read from. The positions may decide whether the URL's `currentSchema` applies."""

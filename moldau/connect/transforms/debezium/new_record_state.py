@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec import structs
 
+from moldau.connect.part_copies import ENVELOPES, PartCopy
 from moldau.connect.records import Schema
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import Record, TransformFailed
@@ -15,6 +16,7 @@ from moldau.connect.transforms.data import ReadsStructs, StructReader, field_sch
 from moldau.connect.transforms.debezium.envelope import envelope_of
 from moldau.connect.transforms.java.values import header_value
 from moldau.connect.transforms.schemas import SchemaCache
+from moldau.core.protocol.derivations import HEADER, NESTED, VALUE
 from moldau.serialization.changes.snapshot_marks import Deletes
 
 # delete.tombstone.handling.mode -> what becomes of a delete event, and whether the tombstone after it is kept.
@@ -40,6 +42,12 @@ class _Metadata(NamedTuple):
     parent: str
     field: str
     name: str
+
+    def copies_to(self, part: str) -> list[PartCopy]:
+        """Return what a part of the record repeats if it gets this field. Only `before` and `after` have columns."""
+        if self.parent in ENVELOPES:
+            return [PartCopy(part, self.field + NESTED)]
+        return [PartCopy(part, VALUE)] if self.field in ENVELOPES else []
 
     def schema_in(self, envelope: Schema) -> Schema | None:
         parent = field_schema(envelope, self.parent) if self.parent else envelope
@@ -102,6 +110,10 @@ class ExtractNewRecordState(ReadsStructs):
         self._fields = [_metadata("add.fields", self.fields_prefix, entry) for entry in self.add_fields]
         self.event_fields = [added.name for added in self._fields if added.field not in _OF_TABLE]
         self._headers = [_metadata("add.headers", self.headers_prefix, entry) for entry in self.add_headers]
+        self.part_copies = [
+            *(copy for added in self._fields for copy in added.copies_to(added.name)),
+            *(copy for added in self._headers for copy in added.copies_to(HEADER + added.name)),
+        ]
         self._route_by, self._drop_header = self.route_by, self.drop_header
         self.keeps_values = not self.drop_header
         self._schemas = SchemaCache(self._derive)

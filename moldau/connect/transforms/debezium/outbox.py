@@ -6,6 +6,7 @@ import logging
 from datetime import datetime
 from typing import Any, NamedTuple
 
+from moldau.connect.part_copies import PartCopy, in_header, in_key
 from moldau.connect.patterns import timeout_setting
 from moldau.connect.records import Schema
 from moldau.connect.settings import BadSettings, Setting
@@ -132,6 +133,12 @@ class EventRouter(Transform):
             ("route.topic.regex", self.regex), ("route.topic.replacement", self.replacement), self.timeout_ms
         )
         self._placements = list(map(_placement, self.placements))
+        self.part_copies = [
+            in_key(self.key_column or self.old_key_column),
+            in_header("id", self.id_column),
+            *(in_header(entry.name, entry.column) for entry in self._placements if entry.place == "header"),
+            *(PartCopy(entry.name, entry.column) for entry in self._placements if entry.place == "envelope"),
+        ]
         self._has_envelope = any(placement.place == "envelope" for placement in self._placements)
         self._ignores_missing = self.missing == "ignore" or (self.missing is None and not self.old_missing)
         self._expander = PayloadExpander(self.nulls != "ignore", self.empty_arrays != "ignore")

@@ -8,6 +8,7 @@ from contextlib import suppress
 from decimal import Decimal
 from typing import Any
 
+from moldau.connect.part_copies import PartCopy, in_header
 from moldau.connect.records import Schema
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import NamedField, Record, Transform
@@ -15,6 +16,7 @@ from moldau.connect.transforms.data import ReadsStructs, field_schema, require_i
 from moldau.connect.transforms.java import values
 from moldau.connect.transforms.kafka.log_objects import LogObjects, fields_named
 from moldau.connect.transforms.schemas import SchemaCache
+from moldau.core.protocol.derivations import HEADER, KEY
 
 _DELIMITER = re.compile(r'[",:\[\]{}]')
 _TIME_FORMATS = {10: values.ISO_DATE, 13: values.ISO_TIME, 24: values.ISO_TIMESTAMP}  # by the length of their text
@@ -73,6 +75,9 @@ class HeaderFrom(ReadsStructs):
         self._pairs = list(zip(self.fields, self.headers, strict=True))
         self.named_fields = [NamedField(name, has_parts=True) for name in self.fields]
         self._objects = LogObjects(self, self.fields)
+        self.part_copies = [in_header(header, name) for name, header in self._pairs]
+        if self.on_key:
+            self.part_copies += [PartCopy(HEADER + header, KEY) for header in self.headers]
         self._moves = self.operation == "move"
         self._schemas = SchemaCache(self._derive)
 

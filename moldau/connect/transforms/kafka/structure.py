@@ -9,6 +9,7 @@ from typing import Any
 from msgspec import structs
 
 from moldau.connect.converters.inference import infer_schema
+from moldau.connect.part_copies import ENVELOPES, in_key
 from moldau.connect.records import Schema
 from moldau.connect.settings import BadSettings, Setting, checking
 from moldau.connect.transforms.base import NamedField, Record, TransformFailed
@@ -60,6 +61,8 @@ class ExtractField(ReadsStructs, DataTransform):
         self._flat_name = ".".join(self._path)
         self.named_fields = [NamedField(self._flat_name, is_nested=len(self._path) > 1, has_parts=True)]
         self._objects = LogObjects(self, [self._flat_name])
+        self.part_copies = [in_key(self._flat_name)] if self.on_key else ()  # a key's fields repeat those of the value
+        self.moves_fields = not self.on_key and not set(self._path) <= set(ENVELOPES)
 
     def deletes_after(self, forms: Deletes) -> Deletes:
         """Return how deletes are represented after the configured field is extracted.
@@ -109,6 +112,7 @@ class HoistField(DataTransform):
 
     def prepare(self) -> None:
         self._name = self.field
+        self.moves_fields = not self.on_key
         self._schemas = SchemaCache(lambda schema: Schema("struct", fields={self._name: schema}))
 
     def deletes_after(self, forms: Deletes) -> Deletes:
@@ -136,6 +140,7 @@ class Flatten(DataTransform):
 
     def prepare(self) -> None:
         self._delimiter = self.delimiter
+        self.moves_fields = not self.on_key and self.delimiter != "."  # a mask treats a dotted name as a path
         self._schemas = SchemaCache(self._derive)
 
     def deletes_after(self, forms: Deletes) -> Deletes:
@@ -239,6 +244,7 @@ class ValueToKey(ReadsStructs):
         self._names = self.fields
         self.named_fields = [NamedField(name, has_parts=True) for name in self._names]
         self._objects = LogObjects(self, self._names)
+        self.part_copies = [in_key(name) for name in self._names]
         self._schemas = SchemaCache(
             lambda schema: Schema("struct", fields={name: field_schema(schema, name) for name in self._names})
         )
