@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, KafkaError, Refusal
+from moldau.core.base.ids import uuid_text
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.share.state import SharePartitionKey
 from moldau.core.metadata.configs.dead_letters import ENABLE, DeadLetterPolicy, dead_letter_config
@@ -17,6 +18,7 @@ from moldau.core.metadata.topics.topic_creation import NewTopic, TopicCreationRe
 from moldau.core.replication.delayed_operations import CallbackWaiter
 from moldau.core.replication.leader_produce import TIMEOUT_MS, produce_at_leader
 from moldau.core.replication.partition import Partition
+from moldau.core.services.share.dead_letter_origins import DeadLetterOrigins, origin_item
 from moldau.security.tenants.tenant import owner_of
 
 if TYPE_CHECKING:
@@ -32,7 +34,7 @@ class Destination(NamedTuple):
     """The partition that receives a share-partition's dead letters, with its size limits.
 
     `group_id` and `source_topic` go into the dead letters' headers. For a tenant's group, they are the names as the
-    tenant sees them.
+    tenant sees them. `origin` is the item that the topic's declaration needs before it gets these dead letters.
     """
 
     topic: TopicImage
@@ -41,6 +43,7 @@ class Destination(NamedTuple):
     copy_bytes_max: int
     group_id: str
     source_topic: str
+    origin: str
 
 
 @dataclass(eq=False, repr=False)
@@ -55,6 +58,9 @@ class DeadLetterTopics:
     tenant_limit_problem: Callable[[str, int], str | None] = lambda _topic, _size: None
     # The latest attempt to create each topic.
     creations: dict[str, Pending[TopicCreationResults | Refusal]] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self._origins = DeadLetterOrigins(self.controller, self.clock)
 
     def destination(self, key: SharePartitionKey, name: str) -> Destination:
         """Return the partition for a share-partition's dead letters. Raise KafkaError if it is not usable.
@@ -83,7 +89,9 @@ class DeadLetterTopics:
         index = key.partition % len(topic.partitions)
         group_id = key.group_id.removeprefix(prefix)
         source_name = source.name if tenant is None else tenant.own_topic(source.name) or ""
-        return Destination(topic, index, max_bytes, policy.config.copy_bytes_max, group_id, source_name)
+        shared_id = "" if prefix + source_name == source.name else uuid_text(source.id)
+        origin = origin_item(topic.name, prefix + source_name, shared_id)
+        return Destination(topic, index, max_bytes, policy.config.copy_bytes_max, group_id, source_name, origin)
 
     def _create(self, name: str) -> KafkaError:
         """Start creating a dead-letter topic if necessary, and return the error to report meanwhile."""
@@ -97,11 +105,20 @@ class DeadLetterTopics:
         return KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, "the topic is being created")
 
     def append(self, to: Destination, batch: bytes, then: Callable[[KafkaError | None], None]) -> None:
-        """Append a batch of dead letters at the partition's leader.
+        """Declare the origin of a batch of dead letters, and append the batch at the partition's leader.
 
         `then` is called with None once the batch is committed, or with the error if the append fails.
         """
 
+        def declared(error: KafkaError | None) -> None:
+            if error is None:
+                self._append(to, batch, then)
+            else:
+                then(error)
+
+        self._origins.declare(to.topic.name, to.origin, declared)
+
+    def _append(self, to: Destination, batch: bytes, then: Callable[[KafkaError | None], None]) -> None:
         def finish(code: int, message: str | None = None) -> None:
             then(KafkaError(ErrorCode(code), message) if code else None)
 
