@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from typing import TypeVar
 
 from moldau.client.config import Connection
@@ -20,7 +21,9 @@ from moldau.client.diagnostics.permission_check import RequiredAcl, explanation,
 from moldau.client.errors import NotFound
 from moldau.client.events.event_batches import read_events
 from moldau.client.events.producer_pool import PRODUCERS_MAX
+from moldau.client.origins.publisher import OriginPublisher
 from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.protocol.derivations import computed_from
 from moldau.core.protocol.event_records import partition_of_stream
 from moldau.core.protocol.messages.describe_configs import DescribeConfigsResponse
 from moldau.core.protocol.mirrors import FORCED_EPOCH
@@ -100,6 +103,7 @@ class TopicLog:
         # Whether the store was migrated from Kafka, and so has no version checks. The store sets this flag for its
         # auxiliary topics, because an empty topic has no record that would show the migration.
         self._came_from_kafka = False
+        self._store_topic = ""  # for an auxiliary topic, the topic with the store's events
         self._kafka: KafkaStreams | None = None
         self._watch: VersionWatch | None = None
 
@@ -137,8 +141,15 @@ class TopicLog:
             await self.create()
             await self._with_retries(topic.open)
         await self._check_settings()
+        if self._store_topic and self.partitions:
+            await self._declare_origin()
         self.partitions = len(topic.leaders)
         self.identity = topic.id.hex()
+
+    async def _declare_origin(self) -> None:
+        """Declare that this auxiliary topic may have anything from the store's events, such as states or errors."""
+        publisher = OriginPublisher(self.connection, self._store_topic, partial(computed_from, self._store_topic))
+        await self._with_retries(lambda: asyncio.to_thread(publisher.before_write, self._topic.name))
 
     async def create(self) -> None:
         """Create the topic if it is missing. Turn on conditional append if the brokers support it."""
@@ -260,6 +271,7 @@ class TopicLog:
             index=self._index_path and f"{self._index_path}-{suffix}",
         )
         log._came_from_kafka = not self.is_checked
+        log._store_topic = self._topic.name
         return log
 
     def partition_of(self, stream: str) -> int:
