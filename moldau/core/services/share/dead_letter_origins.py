@@ -105,8 +105,8 @@ class DeadLetterOrigins:
         self._paused_until_ms = {name: end_ms for name, end_ms in self._paused_until_ms.items() if end_ms > now_ms}
         self._paused_until_ms[topic] = now_ms + REJECTED_PAUSE_MS
         self._warnings.warn(
-            "masks do not apply to the dead letters in %s, because the controller rejects the config %s: %s. "
-            "Upgrade all controllers, and grant the nodes' user the permission Write on the topic",
+            "masks do not apply to the dead letters in %s, because the controller rejects the config %s (%s). "
+            "Upgrade all controllers",
             topic,
             ORIGINS_CONFIG,
             refusal.message or refusal.code.name,
