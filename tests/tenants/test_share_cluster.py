@@ -6,6 +6,7 @@ import pytest
 
 from moldau.core.coordinators.share.in_flight import REJECT
 from moldau.security.acl import CLUSTER_NAME, AclOperation, AclResourceType
+from tests.support.security.followed_masks import hidden_fields, mask_of
 from tests.support.security.user_queue import DEAD_LETTER_TOPIC
 from tests.support.tenants import ROOT, tenant_cluster
 from tests.support.waiting import wait_until
@@ -37,7 +38,7 @@ def add_dead_letter_topic(red):
 
 
 @pytest.mark.slow
-def test_the_documented_rights_of_nodes_suffice_for_share_state_and_dead_letters(tmp_path):
+def test_the_documented_rights_of_nodes_suffice_for_share_state_and_dead_letters(tmp_path, caplog):
     with (
         tenant_cluster(tmp_path, SETTINGS | OPEN_AT_FIRST, ["red"], threads=True) as site,
         closing(Party(site, "", ROOT, "ivory", 0)) as root,
@@ -57,3 +58,6 @@ def test_the_documented_rights_of_nodes_suffice_for_share_state_and_dead_letters
                 wait_until(member.fetch, "it has the record")
                 assert member.acknowledge(0, 0, REJECT) == 0
         assert red.do("ListOffsets", 7, DEAD, replica_id=-1, timestamp=-1).topics[0].partitions[0].offset == 3
+        user = site.connection(red.user)
+        wait_until(lambda: hidden_fields(mask_of(user, DEAD, "email", SAME)) == {"email"}, "the mask follows")
+        assert "masks do not apply" not in caplog.text

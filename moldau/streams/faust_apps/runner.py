@@ -24,6 +24,7 @@ from moldau.client.net.token_tenant import token_tenant
 from moldau.client.oidc.saved_login import current_token
 from moldau.core.base.errors import ConfigError
 from moldau.streams.errors import TaskFailed
+from moldau.streams.faust_apps.origins import FaustOrigins
 from moldau.streams.faust_apps.status import FaustStatus
 from moldau.worker.listener import ListenerSecurity, open_listener
 from moldau.worker.log_setup import chosen_format, set_up_logging
@@ -95,6 +96,7 @@ def run_faust_app(
             "--login checks users at the broker: give its address with -b, and credentials with --command-config"
         )
     status = FaustStatus(app)
+    sensors = [status] if connection is None else [status, FaustOrigins(app, connection)]
 
     class ReportingWorker(faust.Worker):  # type: ignore[misc]
         async def on_startup_finished(self) -> None:
@@ -116,7 +118,7 @@ def run_faust_app(
             )
             stack.callback(listener.close)
             listener.start()
-        worker = ReportingWorker(app, sensors=[status], loglevel="WARNING", quiet=True, redirect_stdouts=False)
+        worker = ReportingWorker(app, sensors=sensors, loglevel="WARNING", quiet=True, redirect_stdouts=False)
         worker.spinner = None
         if chosen_format() and not (app.conf.logging_config or app.conf.loghandlers):
             set_up_logging()

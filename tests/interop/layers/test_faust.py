@@ -19,6 +19,7 @@ from moldau.worker.shutdown import ShutdownFlag
 from tests.support.apps.platform_project import Project
 from tests.support.brokers.threaded_broker import ThreadedBroker
 from tests.support.security.certificates import Site
+from tests.support.security.followed_masks import mask_of
 from tests.support.waiting import wait_until
 
 FAUST_APP = """
@@ -85,6 +86,7 @@ def test_a_faust_app_runs_with_our_settings_and_its_tables_are_ours_too(tmp_path
         assert producer.flush(60) == 0
         changelogs = ["shop-accounts-changelog", "shop-hourly-changelog"]
         project.wait_for(lambda: topic_sizes(connection, changelogs) == dict.fromkeys(changelogs, 3), "changelogs")
+        assert all(mask_of(connection, changelog, "customer", "orders").key for changelog in changelogs)
         assert (status()["state"], status()["records_in"]["orders"]) == ("running", 3)
         assert [step["text"] for step in status()["steps"]] == ["read orders", "agent shop.add"]
         with urllib.request.urlopen(f"{project.addresses['streams.shop']}/readyz", timeout=30) as response:

@@ -167,6 +167,7 @@ def configs(operation: AclOperation) -> Guard:
                 continue
             lesser = _lesser_right(request, resource) if kind == AclResourceType.TOPIC else None
             allowed = (lesser is not None and ask.topic(lesser, name)) or ask.may(operation, kind, name)
+            allowed = allowed or _is_declared_by_node(ctx, ask, request, resource)
             if allowed and kind == AclResourceType.CLUSTER:
                 allowed = _open_to(ctx.tenant, operation, resource)
             if allowed and resource.resource_type == MIRROR_RESOURCE and operation == AclOperation.ALTER_CONFIGS:
@@ -205,6 +206,21 @@ def _asks_for_own_id(tenant: Tenant | None, request: Any, resource: Any) -> bool
         return False
     is_own_tenant = resource.resource_type == TENANT_RESOURCE and resource.resource_name == tenant.name
     return bool(is_own_tenant and resource.configuration_keys == [ID])
+
+
+def _is_declared_by_node(ctx: RequestContext, ask: AccessCheck, request: Any, resource: Any) -> bool:
+    """Return whether a node adds origins to a dead-letter topic, which it may write without a right on the topic."""
+    if ctx.tenant is not None or not isinstance(request, IncrementalAlterConfigsRequest):
+        return False
+    changes = [(config.name, config.config_operation) for config in resource.configs]
+    name = resource.resource_name
+    return (
+        resource.resource_type == ResourceType.TOPIC
+        and changes == [(ORIGINS_CONFIG, AlterConfigOp.APPEND)]
+        and name in ctx.image.topics_by_name
+        and ctx.config_view.log_config(ctx.image, name).takes_dead_letters
+        and ask.cluster(AclOperation.CLUSTER_ACTION)
+    )
 
 
 def _is_subject_report(request: Any, resource: Any) -> bool:
