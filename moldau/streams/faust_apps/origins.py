@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import logging
 from typing import Any
 
 import faust
 
 from moldau.client.config import Connection
 from moldau.client.origins.publisher import OriginPublisher
+from moldau.core.base.errors import MoldauError
 from moldau.core.protocol.derivations import Derivation, computed_from
+
+logger = logging.getLogger("moldau.streams")
 
 _REPARTITION = "-repartition"  # the suffix of the topics that `group_by` creates
 
@@ -25,7 +29,11 @@ class FaustOrigins(faust.Sensor):  # type: ignore[misc]
     def on_message_in(self, tp: Any, *_: Any) -> None:
         if tp.topic not in self._inputs:
             self._inputs.add(tp.topic)
-            self._publisher.declare(self._own_topics())
+            try:
+                self._publisher.declare(self._own_topics())
+            except MoldauError as error:  # Faust would end the app
+                text = "%s cannot declare the origins of its topics, so the masks of %s do not apply to them: %s"
+                logger.warning(text, self._app.conf.id, tp.topic, error)
 
     def _own_topics(self) -> set[str]:
         changelogs = {table.changelog_topic.get_topic_name() for table in self._app.tables.values()}
