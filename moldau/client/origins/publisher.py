@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
+import weakref
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -15,6 +16,7 @@ from moldau.client.admin.propagation import retry_while
 from moldau.client.config import Connection
 from moldau.client.errors import UNKNOWN_TOPIC, raise_for_error
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.net.idle_links import IdleLinks
 from moldau.client.origins.store import StoredOrigins, describe_origins
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.core.base.log_limiter import LogLimiter
@@ -56,6 +58,9 @@ class OriginPublisher:
         self, connection: Connection, writer: str, derivations_of: Callable[[str], Collection[Derivation]]
     ) -> None:
         self._connection = connection
+        links = IdleLinks()  # Otherwise each refresh would log in again, and so appear in the audit log.
+        weakref.finalize(self, links.close)
+        self._quick_connection = replace(connection, timeout_s=_REFRESH_TIMEOUT_S, idle_links=links)
         self._writer = writer
         self._derivations_of = derivations_of
         self._planned: set[str] = set()
@@ -105,7 +110,7 @@ class OriginPublisher:
             return
         self._due_s = time.monotonic() + REFRESH_S
         try:
-            self._publish(replace(self._connection, timeout_s=_REFRESH_TIMEOUT_S), self._planned)
+            self._publish(self._quick_connection, self._planned)
         except MoldauError as error:
             logger.debug("%s cannot refresh the origins of its topics: %s", self._writer, error)
             self._due_s = time.monotonic() + _RETRY_S

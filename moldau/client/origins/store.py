@@ -26,6 +26,7 @@ from moldau.core.protocol.messages.describe_configs import DECLARATION_CONFIGS, 
 
 ORIGINS_SUFFIX = "-moldau-origins"
 COPYING_HEADERS = ("moldau.values", "moldau.texts")  # a capture connector copies column values into these headers
+KEY_HEADERS = ("__debezium.oldkey", "__debezium.newkey")  # an update that changes the key has the other key here
 _UNANSWERED = (ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.INVALID_TOPIC_EXCEPTION, *UNKNOWN_TOPIC)
 
 
@@ -103,6 +104,7 @@ def captured_derivations(topic: str, key: Iterable[str], renames: Iterable[tuple
     """Yield the places where a captured table's topic repeats its columns: the key, headers, and former names."""
     yield from (Derivation(topic, KEY, topic, column) for column in key)
     yield from (Derivation(topic, HEADER + name, topic, VALUE) for name in COPYING_HEADERS)
+    yield from (Derivation(topic, HEADER + name, topic, KEY) for name in KEY_HEADERS)
     for old, new in renames:
         yield Derivation(topic, new, topic, old)
         yield Derivation(topic, old, topic, new)

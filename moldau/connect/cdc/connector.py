@@ -28,11 +28,8 @@ from moldau.connect.records import TOPIC_NAME, Partition, Position
 from moldau.connect.settings import BadSettings, Secret, Setting, checking, collecting, under
 from moldau.connect.strict_masks import STRICT_MASKS
 from moldau.core.base.log_limiter import LogLimiter
-from moldau.core.protocol.derivations import HEADER, KEY
 
 logger = logging.getLogger("moldau.connect")
-
-_KEY_HEADERS = ("__debezium.oldkey", "__debezium.newkey")  # an update that changes the key has the other key here
 
 T = TypeVar("T")
 
@@ -513,7 +510,6 @@ class CaptureSource(SourceConnector):
         for table, key in self.history.key_fields.get(topic, {}).items():
             renames = [(old, new) for old, new, _ in self.history.renames(table) if new]
             yield from (PartCopy(row.part, row.source_part) for row in captured_derivations(topic, key, renames))
-            yield from (PartCopy(HEADER + name, KEY) for name in _KEY_HEADERS)
 
     def topic(self, *parts: str) -> str:
         """Return the topic name that consists of `topic.prefix` and these parts."""

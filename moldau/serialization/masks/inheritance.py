@@ -37,18 +37,19 @@ class _GrowingMask:
     def frozen(self) -> TopicMask:
         return TopicMask(list(self.key), list(self.value), dict(self.headers), list(self.key_fields))
 
-    def inherit(self, part: str, source: TopicMask, source_part: str) -> None:
-        """Add what `part` inherits from a part of a topic with the mask `source`."""
+    def inherit(self, row: Derivation, source: TopicMask) -> None:
+        """Add what a derivation passes on from its source, which has the mask `source`."""
+        _, part, _, source_part = row
         if part == OTHER_FIELDS:
             self.value |= dict.fromkeys(filter(None, map(self._without_released, source.value)))
         elif part == HEADERS:
             self.headers = {**dict(source.headers), **self.headers}
         elif (text := next(_replacements(source, source_part), None)) is not None:
-            self._hide(part, text)
+            self._hide(part, text, is_own=row.source == row.topic)
         if part == source_part == KEY and RELEASED_KEY not in self.released:
             self.key_fields |= dict.fromkeys(source.key_fields)
 
-    def _hide(self, part: str, text: str) -> None:
+    def _hide(self, part: str, text: str, *, is_own: bool) -> None:
         if part == KEY:
             if RELEASED_KEY not in self.released:
                 self.key[FieldMask(whole=True, text=text)] = None
@@ -57,7 +58,9 @@ class _GrowingMask:
         elif part.startswith(HEADER):
             self.headers.setdefault(ANY_HEADER if part == ALL_HEADERS else part.removeprefix(HEADER).lower(), text)
         elif part not in self.released:
-            self.value[FieldMask(fields=((part,),), text=text)] = None
+            # A topic is its own source for a renamed column. A transform may have made its envelope unrecognizable.
+            paths = [(part,), *([("before", part), ("after", part)] if is_own else ())]
+            self.value[FieldMask(fields=tuple(paths), text=text)] = None
 
     def _without_released(self, rule: FieldMask) -> FieldMask:
         """Return a source's rule as it applies to a copy, whose rows may have lost their envelopes."""
@@ -96,7 +99,7 @@ def inherited_masks(
         for topic, rows in sorted(links[source].items()):
             size = masks[topic].size
             for row in sorted(rows):
-                masks[topic].inherit(row.part, source_mask, row.source_part)
+                masks[topic].inherit(row, source_mask)
             if masks[topic].size > size:
                 changed.append(topic)
     return {topic: _merged(mask.frozen()) for topic, mask in masks.items()}

@@ -78,7 +78,11 @@ def test_a_captured_topic_hides_the_key_and_all_names_of_a_masked_column():
     own = list(captured_derivations("t", ["contact"], [("mail", "email"), ("email", "contact")]))
     row = {"mail": "x", "contact": "y", "city": "Brno"}
     assert shown(row, "t", own, EMAIL) == {"mail": HIDDEN, "contact": HIDDEN, "city": "Brno"}
+    assert shown({"after": {"mail": "x"}}, "t", own, 'topics = ["t"]\nvalue = ["after.email"]') == {
+        "after": {"mail": HIDDEN}
+    }
     assert mask_of("t", own, EMAIL).key
+    assert mask_of("t", own, EMAIL).header_text("__debezium.oldkey") == HIDDEN
     assert not mask_of("t", captured_derivations("t", ["id"], []), EMAIL).key
     assert mask_of("c", [*own, *copy_of("t", "c")], EMAIL).header_text("moldau.values") == HIDDEN
 
