@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import takewhile
 
 from moldau.client.origins.store import COPYING_HEADERS
 from moldau.core.protocol.derivations import ALL_HEADERS, HEADER, HEADERS, KEY, NESTED, OTHER_FIELDS, VALUE, Derivation
@@ -45,11 +46,11 @@ class _GrowingMask:
         elif part == HEADERS:
             self.headers = {**dict(source.headers), **self.headers}
         elif (text := next(_replacements(source, source_part), None)) is not None:
-            self._hide(part, text, is_own=row.source == row.topic)
+            self._hide(part, text, _wrappers(source, source_part) if row.source == row.topic else [])
         if part == source_part == KEY and RELEASED_KEY not in self.released:
             self.key_fields |= dict.fromkeys(source.key_fields)
 
-    def _hide(self, part: str, text: str, *, is_own: bool) -> None:
+    def _hide(self, part: str, text: str, wrappers: Iterable[FieldPath]) -> None:
         if part == KEY:
             if RELEASED_KEY not in self.released:
                 self.key[FieldMask(whole=True, text=text)] = None
@@ -58,9 +59,8 @@ class _GrowingMask:
         elif part.startswith(HEADER):
             self.headers.setdefault(ANY_HEADER if part == ALL_HEADERS else part.removeprefix(HEADER).lower(), text)
         elif part not in self.released:
-            # A topic is its own source for a renamed column. A transform may have made its envelope unrecognizable.
-            paths = [(part,), *([("before", part), ("after", part)] if is_own else ())]
-            self.value[FieldMask(fields=tuple(paths), text=text)] = None
+            paths = {(*wrapper, part) for wrapper in [(), *wrappers]}
+            self.value[FieldMask(fields=tuple(sorted(paths)), text=text)] = None
 
     def _without_released(self, rule: FieldMask) -> FieldMask:
         """Return a source's rule as it applies to a copy, whose rows may have lost their envelopes."""
@@ -145,6 +145,14 @@ def reaches(path: Sequence[str], fields: Collection[str], *, is_nested: bool) ->
     if (is_wildcard and is_nested) or any(name in (field.lower(), *field.lower().split(".")) for field in fields):
         return True
     return (is_wildcard or name in _ENVELOPES) and reaches(path[1:], fields, is_nested=is_nested)
+
+
+def _wrappers(mask: TopicMask, name: str) -> Iterator[FieldPath]:
+    """Yield the envelopes and wildcards with which rules name a field. Its former names are in the same places."""
+    for path in (path for rule in mask.value for path in rule.fields):
+        wrapper = tuple(takewhile(lambda step: step in (*_ENVELOPES, "*", "**"), path))
+        if path[len(wrapper) :][:1] == (name,):
+            yield wrapper
 
 
 def _unwrapped(path: FieldPath) -> Iterator[FieldPath]:

@@ -78,9 +78,8 @@ def test_a_captured_topic_hides_the_key_and_all_names_of_a_masked_column():
     own = list(captured_derivations("t", ["contact"], [("mail", "email"), ("email", "contact")]))
     row = {"mail": "x", "contact": "y", "city": "Brno"}
     assert shown(row, "t", own, EMAIL) == {"mail": HIDDEN, "contact": HIDDEN, "city": "Brno"}
-    assert shown({"after": {"mail": "x"}}, "t", own, 'topics = ["t"]\nvalue = ["after.email"]') == {
-        "after": {"mail": HIDDEN}
-    }
+    in_envelope = 'topics = ["t"]\nvalue = ["after.email"]'
+    assert shown({"after": {"mail": "x"}}, "t", own, in_envelope) == {"after": {"mail": HIDDEN}}
     assert mask_of("t", own, EMAIL).key
     assert mask_of("t", own, EMAIL).header_text("__debezium.oldkey") == HIDDEN
     assert not mask_of("t", captured_derivations("t", ["id"], []), EMAIL).key

@@ -62,7 +62,7 @@ def test_a_program_is_masked_only_if_all_its_internal_topics_are(shop, tmp_path)
 def test_a_captured_table_repeats_a_column_in_itself(shop, tmp_path):
     assert lines(trace(shop, rules_in(tmp_path, RULES.replace("customers", TABLE)), TABLE)) == [
         f"topic {TABLE}, masked: column email, header moldau.texts, header moldau.values",
-        f"topic {TABLE}, not masked: former name mail, key",
+        f"topic {TABLE}, not masked: former name mail, key, header __debezium.newkey, header __debezium.oldkey",
     ]
 
 

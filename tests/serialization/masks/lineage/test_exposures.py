@@ -9,7 +9,7 @@ from tests.support.column_copies import RULES, TABLE, rules_in
 def test_each_copy_of_a_masked_column_is_named(shop, tmp_path):
     assert find_exposures(rules_in(tmp_path, RULES + RULES.replace("customers", TABLE)), shop) == [
         "view contacts: column address",
-        f"topic {TABLE}: former name mail, key",
+        f"topic {TABLE}: former name mail, key, header __debezium.newkey, header __debezium.oldkey",
         "topic domains: column domain, key, header to",
         "topic failed: column email",
         "topic letters: whole value",
@@ -29,6 +29,7 @@ def test_what_another_rule_masks_or_releases_is_no_exposure(shop, tmp_path):
         topics = ["{TABLE}"]
         value = ["email", "mail"]
         key = ["email"]
+        headers = ["__debezium.oldkey", "__debezium.newkey"]
     """
     assert find_exposures(rules_in(tmp_path, rules), shop) == ["program shop: its internal topics"]
 
