@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing
 from functools import partial
 from itertools import count
-from pathlib import Path
 from statistics import geometric_mean
 
 import polars as pl
@@ -22,13 +21,13 @@ from confluent_kafka.admin import AdminClient
 
 from bench.applications import PATIENCE_S, running
 from bench.figures import Better, Ceiling, Figure
+from bench.live.running import tree_cpu_seconds
 from bench.nexmark.events import generate
 from bench.peers.expected import EXPECTED, difference
 from bench.rows import Measured, Row, Scale
 from bench.sides import ClientFailed, Side, Usage
 from bench.stream_peers import INPUTS, committed_results, produce_events, with_closing_event
 from tests.support.brokers.moldau_broker import MoldauBroker
-from tests.support.brokers.process import CLOCK_TICKS
 from tests.support.wire.topic_admin import make_topic
 
 PROCESSES = 2
@@ -36,7 +35,7 @@ _POLL_S = 0.02
 
 
 class TwoProcesses:
-    """Its usage is that of the whole machine, because the broker needs the same cores."""
+    """Measures the program together with its broker, which stores what the processes exchange and log."""
 
     own_brokers = True
 
@@ -127,7 +126,8 @@ class TwoProcesses:
         # This isolation level does not wait for open transactions.
         settings = {"bootstrap.servers": bootstrap, "group.id": application, "isolation.level": "read_uncommitted"}
         with closing(Consumer(settings)) as consumer, running(command, log) as process:
-            before, used = _watch(process, consumer, query, partial(self._require_members, application, processes))
+            check_start = partial(self._require_members, application, processes)
+            before, used = _watch(process, self._broker.pid, consumer, query, check_start)
         if process.returncode or before > self._events[query] / 2:
             raise ClientFailed(f"{query} failed, or was too short to be measured:\n{log.read_text()[-4000:]}")
         results, self._read_until[query] = committed_results(bootstrap, query, self._read_until[query])
@@ -148,7 +148,7 @@ def scaling_rows() -> list[Row]:
 
 
 def _watch(
-    process: subprocess.Popen[bytes], consumer: Consumer, query: str, check_start: Callable[[], None]
+    process: subprocess.Popen[bytes], broker_pid: int, consumer: Consumer, query: str, check_start: Callable[[], None]
 ) -> tuple[int, Usage]:
     """The events that were committed before the measurement began, and the usage from then to the last result."""
     inputs = [TopicPartition(topic, at) for topic in INPUTS[query] for at in range(PROCESSES)]
@@ -161,20 +161,18 @@ def _watch(
             raise ClientFailed(f"{query} does not end")
         return process.poll() is None
 
+    def cpu_seconds() -> float:
+        return tree_cpu_seconds(process.pid) + tree_cpu_seconds(broker_pid)
+
     while len({each.partition for each in started}) < PROCESSES and is_running():
         started = [each for each in consumer.committed(inputs, PATIENCE_S) if each.offset > 0]
     begun = time.monotonic()
-    busy = _busy_seconds()
+    busy = cpu_seconds()
     end = 0
     used = Usage()
     check_start()
     while is_running():
         if (newest := consumer.get_watermark_offsets(TopicPartition(query, 0), PATIENCE_S)[1]) != end:
             end = newest
-            used = Usage(time.monotonic() - begun, _busy_seconds() - busy)
+            used = Usage(time.monotonic() - begun, cpu_seconds() - busy)
     return sum(each.offset for each in started), used
-
-
-def _busy_seconds() -> float:
-    user, nice, system, _, _, interrupts, soft_interrupts = map(int, Path("/proc/stat").read_text().split()[1:8])
-    return (user + nice + system + interrupts + soft_interrupts) / CLOCK_TICKS
