@@ -1,6 +1,6 @@
 """The Nexmark queries with `--processes 2`, beside one process. Both have default settings and two partitions.
 
-A run is timed from the first commit of both processes, which have then loaded their code, to its last result.
+A run is timed from the time when each process has committed once, and so has loaded its code, to its last result.
 """
 
 from __future__ import annotations
@@ -127,7 +127,7 @@ class TwoProcesses:
         settings = {"bootstrap.servers": bootstrap, "group.id": application, "isolation.level": "read_uncommitted"}
         with closing(Consumer(settings)) as consumer, running(command, log) as process:
             check_start = partial(self._require_members, application, processes)
-            before, used = _watch(process, self._broker.pid, consumer, query, check_start)
+            before, used = _watch(process, processes, self._broker.pid, consumer, query, check_start)
         if process.returncode or before > self._events[query] / 2:
             raise ClientFailed(f"{query} failed, or was too short to be measured:\n{log.read_text()[-4000:]}")
         results, self._read_until[query] = committed_results(bootstrap, query, self._read_until[query])
@@ -148,7 +148,12 @@ def scaling_rows() -> list[Row]:
 
 
 def _watch(
-    process: subprocess.Popen[bytes], broker_pid: int, consumer: Consumer, query: str, check_start: Callable[[], None]
+    process: subprocess.Popen[bytes],
+    processes: int,
+    broker_pid: int,
+    consumer: Consumer,
+    query: str,
+    check_start: Callable[[], None],
 ) -> tuple[int, Usage]:
     """The events that were committed before the measurement began, and the usage from then to the last result."""
     inputs = [TopicPartition(topic, at) for topic in INPUTS[query] for at in range(PROCESSES)]
@@ -164,7 +169,7 @@ def _watch(
     def cpu_seconds() -> float:
         return tree_cpu_seconds(process.pid) + tree_cpu_seconds(broker_pid)
 
-    while len({each.partition for each in started}) < PROCESSES and is_running():
+    while len({each.partition for each in started}) < processes and is_running():
         started = [each for each in consumer.committed(inputs, PATIENCE_S) if each.offset > 0]
     begun = time.monotonic()
     busy = cpu_seconds()
