@@ -10,6 +10,7 @@ caller decides whether to run it on the loop or in another process.
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
@@ -48,6 +49,11 @@ VARLONG_BYTES = 10
 _LEAST_RECORD = 7
 # The value of a zig-zag varint by its first byte, or None if more bytes follow.
 _SHORT_VARINTS = tuple(read_zigzag(bytes([byte]), 0)[0] if byte < 128 else None for byte in range(256))
+# The size of a field with its length, by the first byte of that length. It exceeds any batch if the length is negative
+# or has more bytes. Only a value may be null.
+_FIELD_SIZES = tuple(1 << 32 if size is None or size < 0 else 1 + size for size in _SHORT_VARINTS)
+_VALUE_SIZES = tuple(1 if size == -1 else field for size, field in zip(_SHORT_VARINTS, _FIELD_SIZES, strict=True))
+_PLAIN_RECORDS_MIN = 8  # In a smaller batch, looking for plain records would cost more than it saves.
 
 
 class RecordRules(NamedTuple):
@@ -204,14 +210,16 @@ class _RecordChecker:
         self.packed = False  # whether the batch is compressed, which changes the text of Kafka's error
 
     def read(self, data: bytes, count: int) -> bool:
-        """Check the records and return whether their offsets are consecutive."""
+        """Check the records and return whether their offsets are consecutive. That is known only for a codec rule."""
         if count * _LEAST_RECORD > len(data):
             raise CorruptData("a batch declares an impossible number of records")
         position = 0
         in_order = True
+        skips = count >= _PLAIN_RECORDS_MIN and self._rules.codec is None
+        numbers = iter(range(count))
         # This loop is not split into functions, because it runs for each record. Even calling `read_zigzag` for the
         # varints of one byte, instead of looking them up in a table, makes it about 30% slower.
-        for number in range(count):
+        for number in numbers:
             length = _SHORT_VARINTS[data[position]]
             position += 1
             if length is None:
@@ -248,6 +256,9 @@ class _RecordChecker:
                 self._reject_timestamp_type(number, f"offset={offset}, timestamp={timestamp}", size, value_size)
             elif timestamp != NO_TIMESTAMP and not self._oldest <= timestamp <= self._latest:
                 self._reject_timestamp(number, offset, timestamp)
+            elif not delta and skips and length < 64 and behind == stop - 1:
+                stop, skipped = _skip_plain(data, stop, count - number - 1)
+                next(islice(numbers, skipped, skipped), None)
             position = stop
         if position != len(data):
             raise CorruptData("a batch has bytes after its last record")
@@ -274,6 +285,38 @@ class _RecordChecker:
     def _reject(self, number: int, text: str) -> None:
         if len(self.wrong) < RECORD_ERRORS_MAX:
             self.wrong.append((number, text))
+
+
+def _skip_plain(data: bytes, position: int, most: int) -> tuple[int, int]:
+    """Skip up to `most` plain records, and return the next position with their number.
+
+    A plain record is well-formed and shorter than 64 bytes. It has a key, the batch's base timestamp, and no headers.
+    So it is valid if any record with that timestamp is. Changelogs consist mostly of such records, and this loop is
+    three times as fast as the full check.
+    """
+    field_sizes = _FIELD_SIZES
+    value_sizes = _VALUE_SIZES
+    skipped = 0
+    try:
+        for skipped in range(most):
+            # The length, the attributes and the timestamp take a byte each, and the offset takes up to three.
+            if data[position + 3] < 128:
+                at = position + 4
+            elif data[position + 4] < 128:
+                at = position + 5
+            elif data[position + 5] < 128:
+                at = position + 6
+            else:
+                return position, skipped
+            at += field_sizes[data[at]]
+            at += value_sizes[data[at]]
+            stop = position + field_sizes[data[position]]
+            if data[position + 2] or data[at] or at + 1 != stop:
+                return position, skipped
+            position = stop
+    except IndexError:
+        return position, skipped
+    return position, most
 
 
 def _check_headers(data: bytes, position: int, stop: int) -> None:

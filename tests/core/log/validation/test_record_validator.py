@@ -229,3 +229,38 @@ def test_a_mutated_batch_is_accepted_whole_or_rejected(data: st.DataObject) -> N
     outcome = record_validator.validate_records(RecordRules("gzip", keyed=True), with_crc(batch), NOW, "t-0")
     if isinstance(outcome, bytes):
         assert [each.offset for each in stored(outcome).records()] == [0, 1, 2, 3]
+
+
+def plain_records(count: int) -> list[Record]:
+    return [Record(n, NOW, b"k" * (n % 3), [None, b"", b"vv"][n % 4 % 3], []) for n in range(count)]
+
+
+@pytest.mark.parametrize(
+    ("odd", "code"),
+    [
+        (Record(8_500, NOW, None, b"v", []), ErrorCode.INVALID_RECORD),
+        (Record(8_500, NOW + 9, b"k", b"v", []), ErrorCode.INVALID_TIMESTAMP),
+    ],
+)
+def test_an_invalid_record_among_many_plain_ones_is_named(odd: Record, code: ErrorCode) -> None:
+    records = plain_records(9_000)
+    records[odd.offset] = odd
+    rules = RecordRules(keyed=True, after_ms=5)
+    refusal = refused(record_validator.validate_records(rules, build_batch(records), NOW, "t-0"))
+    assert refusal.code == code
+    assert [number for number, _ in refusal.records] == [odd.offset]
+
+
+@pytest.mark.parametrize("rules", [KEYED, RecordRules(keyed=True, after_ms=0), RecordRules(before_ms=0)])
+def test_skipping_plain_records_gives_the_result_of_the_full_check(
+    rules: RecordRules, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    good = build_batch(plain_records(8))
+    batches = [
+        changed(good, "B", position, byte)
+        for position in range(60, len(good))
+        for byte in {0, 1, 2, 3, 127, 128, 255, good[position] + 1, good[position] + 2}
+    ]
+    outcomes = [record_validator.validate_records(rules, batch, NOW, "t-0") for batch in batches]
+    monkeypatch.setattr(record_validator, "_PLAIN_RECORDS_MIN", 1000)
+    assert outcomes == [record_validator.validate_records(rules, batch, NOW, "t-0") for batch in batches]
