@@ -20,6 +20,7 @@ import polars as pl
 
 from moldau.streams.columnar.frames import take_rows
 from moldau.streams.columnar.owners import Owners, Partition, split_rows
+from moldau.streams.columnar.records import Numbers
 from moldau.streams.execution.error_handling import Headers, RecordWriter
 from moldau.streams.execution.operator import GROUP_KEY
 from moldau.streams.state.size_limit import SizeLimit
@@ -76,10 +77,10 @@ class Handover:
             self.receivers[topic].add(frame, targets if len(wanted) > 1 else wanted.pop(), *details)
             return []
         if not isinstance(targets, int) and wanted & local:
-            is_local = np.isin(targets, list(local))
-            self.receivers[topic].add(take_rows(frame, is_local.nonzero()[0]), targets[is_local], *details)
-            frame = take_rows(frame, (~is_local).nonzero()[0])
-            targets = targets[~is_local]
+            frame = frame.rechunk()
+            is_local = np.array([partition in local for partition in range(max(wanted) + 1)])[targets]
+            self.receivers[topic].add(*_rows_at(frame, targets, is_local.nonzero()[0], wanted & local), *details)
+            frame, targets = _rows_at(frame, targets, (~is_local).nonzero()[0], wanted - local)
         return split_rows(frame, targets)
 
     def _has_large_row(self, frame: pl.DataFrame) -> bool:
@@ -132,3 +133,10 @@ class Handover:
         self.unread = {
             place: end for place, end in self.unread.items() if end is None or positions.get(place, -1) < end
         }
+
+
+def _rows_at(
+    frame: pl.DataFrame, targets: Numbers, indexes: Numbers, partitions: set[int]
+) -> tuple[pl.DataFrame, Owners]:
+    """Return some rows with their targets, which are the given `partitions`."""
+    return take_rows(frame, indexes), targets[indexes] if len(partitions) > 1 else min(partitions)
