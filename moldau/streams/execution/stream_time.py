@@ -78,6 +78,7 @@ class EngineClock:
     rebalances: int = 0
     commits: int = 0
     is_replay: bool = False  # true during a rebuild
+    is_lagging: bool = False  # whether the program is working off a backlog, so that throughput matters most
     checks_timers: bool = True  # whether this commit also runs the stages that have no new input
     spans: ProgramSpans | None = None  # This and `causes` are None unless tracing is on.
     causes: ResultCauses | None = None

@@ -62,6 +62,7 @@ _FETCH_BYTES = 8_000_000
 _TABLE_FETCH_BYTES = 4 << 20
 _CUT_FEED_S = 0.3  # how long a due commit waits for the records before a cut to be fed
 _LAGGING_COMMIT_S = 2.5  # the longest commit that a lagging worker aims at
+_LAG_TAIL_S = 1.0  # A backlog counts for this much longer, because other processes may still work on theirs.
 _REST_SHARE = 0.1  # With live input, at least this share of an interval passes between commits.
 _SMALL_BUDGET_BYTES = 256 << 20
 # The fetch size for a small memory budget. Fetches must be small then, because an operator holds several decompressed
@@ -144,6 +145,7 @@ class WorkerSession:
         # When the next commit is due: with records, at a cut, and without records.
         self._due_s = self._cut_due_s = self._quiet_until_s = time.monotonic()
         self._feeding_s = self._commit_interval_s  # how long a lagging worker feeds records before it commits
+        self._lagging_until_s = 0.0
         # Records reach a lookup through a topic. If quiet partitions are not awaited, a second commit follows at once.
         self._detours = () if options.awaits_quiet else worker.plan.joining_topics.difference(worker.plan.sources)
         self._awaits_detour = False  # whether the next commit is such a second one
@@ -299,6 +301,10 @@ class WorkerSession:
         fetched = len(self.group.open) + len(self.cuts.cut_partitions) - len(self._bypassed.parked)
         return not self._waiting and len(self._reader.drained()) >= fetched
 
+    def _is_lagging(self) -> bool:
+        """Return whether some known records have not been fed to the engine yet."""
+        return bool(self._feeder.parts) or not self._has_fetched_all()
+
     def _is_drained(self) -> bool:
         """Return whether all known records were fed to the engine, and the engine has no backlog."""
         has_unfed = self._feeder.parts or self._barrier.positions or self.cuts.has_unread or not self._has_fetched_all()
@@ -360,7 +366,7 @@ class WorkerSession:
         interval_s = min(self._commit_interval_s, ONCE_IDLE_S) if self.once else self._commit_interval_s
         # While the worker is lagging, throughput matters more than latency. Operators work during the commit, with a
         # fixed cost for each partition. So after a long commit, collect more input, unless commits would get too long.
-        if self._feeder.parts or not self._has_fetched_all():
+        if self._is_lagging():
             took_s = max(time.monotonic() - began_s, 1e-6)
             self._feeding_s = max(interval_s, min(took_s, self._feeding_s * _LAGGING_COMMIT_S / took_s, 5 * interval_s))
             return time.monotonic() + self._feeding_s
@@ -489,6 +495,7 @@ class WorkerSession:
             self._report_read_times(reached)
         self._report_drained(unfed, now_ms)
         self._engine.clock.now_ms = now_ms
+        self._report_lag()
         with self._worker.timeout.working():
             self._engine.commit(now_ms)
         self._engine.moved.update(advanced)
@@ -519,6 +526,13 @@ class WorkerSession:
         self.fed, self.dropped = self._engine.fed.copy(), self._engine.dropped.copy()
         self._fed = False
         return True
+
+    def _report_lag(self) -> None:
+        """Tell the engine whether it is working off a backlog. The last commit before a stop postpones nothing."""
+        now_s = time.monotonic()
+        if self._fed and self._is_lagging():
+            self._lagging_until_s = now_s + _LAG_TAIL_S
+        self._engine.clock.is_lagging = now_s < self._lagging_until_s and not self._worker.stopping.is_requested
 
     def _report_drained(self, unfed: Collection[Partition], now_ms: int) -> None:
         """Tell the engine which partitions were read to their end. One that has an open transaction was not."""

@@ -22,7 +22,7 @@ from moldau.streams import (
     sliding,
     sum,
 )
-from moldau.streams.aggregation.session_sliding import fragments, numbered_parts, timelines
+from moldau.streams.aggregation.session_sliding import fragments, numbered_parts, rows_ahead, timelines
 from tests.support.scale import seed_range
 from tests.support.separate_tasks import SeparateTasksDriver
 
@@ -59,6 +59,7 @@ def play(seed, window, reach, monkeypatch):
     monkeypatch.setattr(timelines, "_TIMERS_PER_RECORD", 2)
     monkeypatch.setattr(numbered_parts, "_DIRECT_ROWS", seed % 4 * 10)
     monkeypatch.setattr(fragments, "_ROWS_MIN", [2, 1000, 4][seed % 5 % 3])
+    monkeypatch.setattr(rows_ahead, "ROWS_MIN", 1)
     random_ = random.Random(seed)
     idles = seed % 2 == 1
     grace = random_.choice([0, 5, 60])
@@ -83,6 +84,7 @@ def play(seed, window, reach, monkeypatch):
             accepted[user].append((at, price, max(at, times[partition] - grace)))
         driver.put("bids", Bid(user, at, price), partition=partition)
         if random_.random() < 0.25:
+            driver._clock.is_lagging = step % 4 > 0
             driver.advance(ms(random_.choice([0, 0, 40])))
             assert set(driver.dropped) <= {"late"}
             if random_.random() < 0.3:

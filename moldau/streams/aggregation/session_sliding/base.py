@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 from abc import abstractmethod
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property, partial
 from itertools import repeat
@@ -23,6 +24,7 @@ from moldau.streams.aggregation.partial.partial_aggregates import RECORDS
 from moldau.streams.aggregation.partial.window_assignment import Mask, late_records
 from moldau.streams.aggregation.session_sliding.fragments import LAST, KeyOrder, key_order
 from moldau.streams.aggregation.session_sliding.numbered_parts import NumberedParts, StoredRows
+from moldau.streams.aggregation.session_sliding.rows_ahead import queue_ahead, take_due
 from moldau.streams.aggregation.session_sliding.timelines import (
     NEVER,
     Timeline,
@@ -114,6 +116,7 @@ class DynamicWindows(Operator[State]):
     _final_delay_ms = 0  # After a window has closed, records that are not late can still change it for this long.
     _backdated_ms = 0  # A result's timestamp is this much earlier than the last millisecond of its window.
     _prepares_singly = False  # whether `_prepare` itself gives an early result for each record
+    _queues_ahead = False  # whether rows may wait for the watermark, and so change their order; see `rows_ahead`
     _entry_life_ms = 0  # Windows need an entry for this long after the entry's timestamp.
 
     def __init__(self, node: DynamicWindowNode, context: StepContext) -> None:
@@ -193,8 +196,14 @@ class DynamicWindows(Operator[State]):
         Return the time progress of the results.
         """
         self._states = states
-        self._add([self._with_clock_times(rows) for rows in inputs] if self._window.by_clock else inputs)
-        results = [self._advance(state, progress.combined, now_ms) for state in states.values()]
+        time = progress.combined
+        # Once all senders have no more input, later steps must learn of that, and queued rows would hide it from them.
+        is_lagging = self._context.clock.is_lagging and not (time.idle or time.ended or time.drained)
+        if self._queues_ahead and (is_lagging or any(state.waiting for state in states.values())):
+            self._add_due(inputs, time.closing if is_lagging else FUTURE)
+        else:
+            self._add([self._with_clock_times(rows) for rows in inputs] if self._window.by_clock else inputs)
+        results = [self._advance(state, time, now_ms) for state in states.values()]
         self._flush_results()
         self._states = {}
         return results
@@ -343,6 +352,44 @@ class DynamicWindows(Operator[State]):
             for state in waiting.values():
                 state.waiting.save()
             return
+        self._take_batches(inputs)
+
+    def _add_due(self, inputs: Sequence[InputRows], time: int) -> None:
+        """Aggregate the new and the queued rows up to a stream time, and queue the later rows."""
+        # A row that may correct a closed window must not wait, because the old result is retracted at once.
+        due = {at: max(time, state.retention.closed, state.retention.horizon) for at, state in self._states.items()}
+        frames: defaultdict[int, list[pl.DataFrame]] = defaultdict(list)
+        for owner, _, frame in (part for rows in inputs for part in rows.frames()):
+            frames[owner].append(frame)
+        message_bytes = self._context.clock.size_limit.message_bytes
+        new = [
+            InputRows(0, frame, owner, 0)
+            for owner, own in frames.items()
+            for frame in queue_ahead(self._states[owner].waiting, own, due[owner], message_bytes)
+        ]
+        if any(state.waiting and state.waiting.earliest <= due[at] for at, state in self._states.items()):
+            self._context.in_pieces(partial(self._take_queued, due, new))
+        self._take_batches(new)
+        for state in self._states.values():
+            state.waiting.save()
+
+    def _take_queued(self, due: Mapping[int, int], new: list[InputRows], most: int) -> int:
+        """Aggregate up to `most` queued rows that are due, together with the `new` rows. Return the number of rows.
+
+        This empties `new`. `due` has the stream time up to which each partition's rows are due.
+        """
+        batch = []
+        for owner, state in self._states.items():
+            for frame in take_due(state.waiting, due[owner], most):
+                batch.append(InputRows(0, with_added_fields(frame, self._what), owner, 0))
+                most -= frame.height
+        batch += new
+        new.clear()
+        self._take_batches(batch)
+        return sum(rows.frame.height for rows in batch)
+
+    def _take_batches(self, inputs: Sequence[InputRows]) -> None:
+        """Aggregate rows in batches of bounded size."""
         batch: list[InputRows] = []
         for rows in inputs:
             batch.append(rows)

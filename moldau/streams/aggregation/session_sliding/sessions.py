@@ -108,6 +108,7 @@ class Sessions(DynamicWindows[SessionPartition]):
         # before the next record is added.
         self._prepares_singly = self._group.emits_each and not (self._long.is_used or self._what.calls_functions)
         self._defers_timelines = self._group.early_ms is None and not self._long.is_used
+        self._queues_ahead = self._group.early_ms is None and self.combiner(node, context.plan.layout) is not None
 
     @staticmethod
     def combiner(node: SessionNode, layout: ColumnLayout) -> SessionCombiner | None:

@@ -7,7 +7,7 @@
                                          timers delete entries, and "e" timers emit early results by the clock
     "r"                                  the `Retention`
     "v", "x"                             the values of long sessions; see `long_sessions`
-    "q", "Q"                             with emit="record", a `RowQueue` of unprocessed records
+    "q", "Q"                             a `RowQueue` of unprocessed rows, with emit="record" or for `rows_ahead`
 
 Most keys need only one small record. A long history is split into pages, so that an update does not rewrite all of it.
 Many timers share one record, because writing a changelog record costs more than all other work for a session.

@@ -37,6 +37,10 @@ class WindowPartition(PartitionState, QueryableWindows):
         self.added_ms = UNKNOWN  # the processing time of the last record
         self.is_settled = False  # whether only input or a timer can change the output
 
+    @property
+    def is_waiting(self) -> bool:
+        return bool(self.waiting)
+
     def is_due(self, now_ms: int) -> bool:
         return not self.is_settled or self.early_timers.first() <= now_ms
 
