@@ -39,8 +39,8 @@ from moldau.streams.runtime.membership import GroupMembership
 from moldau.streams.runtime.process_identity import ProcessIdentity
 from moldau.streams.runtime.read_times import ReadTimes
 from moldau.streams.runtime.table_readers import GlobalTableReader, TableBarrier
-from moldau.streams.runtime.transactional_writer import TransactionalWriter
 from moldau.streams.runtime.worker_context import WorkerContext
+from moldau.streams.runtime.writing.transactional_writer import TransactionalWriter
 
 logger = logging.getLogger("moldau.streams")
 

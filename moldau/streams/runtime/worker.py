@@ -43,12 +43,12 @@ from moldau.streams.runtime.internal_topics import delete_retention_ms, prepare_
 from moldau.streams.runtime.output_partitions import OutputPartitionWatch, has_moved_rows
 from moldau.streams.runtime.output_retention import RetentionWatch
 from moldau.streams.runtime.output_topics import prepare_outputs
-from moldau.streams.runtime.oversized_records import OversizedRecords
 from moldau.streams.runtime.process_identity import ProcessIdentity
 from moldau.streams.runtime.session import WorkerSession
 from moldau.streams.runtime.start_offsets import FirstStart
 from moldau.streams.runtime.view_declarations import publish_views
 from moldau.streams.runtime.worker_context import WorkerContext
+from moldau.streams.runtime.writing.oversized_records import OversizedRecords
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.size_limit import SizeLimit
 from moldau.streams.state.state_dir import remove_abandoned_spills

@@ -13,8 +13,8 @@ from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.origins.outputs import OutputOrigins
 from moldau.streams.runtime.config import split_settings
 from moldau.streams.runtime.registry_gate import RegistryGate
-from moldau.streams.runtime.rejected_records import RejectedRecords
-from moldau.streams.runtime.transaction_timeout import TransactionTimeout
+from moldau.streams.runtime.writing.rejected_records import RejectedRecords
+from moldau.streams.runtime.writing.transaction_timeout import TransactionTimeout
 from moldau.streams.state.snapshot_manager import StateSnapshotManager
 from moldau.worker.shutdown import ShutdownFlag
 from moldau.worker.tracing_setup import tracer_from_environment

@@ -14,8 +14,8 @@ from moldau import streams
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
-from moldau.streams.runtime.record_chunks import CHUNK_RECORDS_MIN
 from moldau.streams.runtime.state_restorer import StateRestorer
+from moldau.streams.runtime.writing.record_chunks import CHUNK_RECORDS_MIN
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.snapshot_manager import StateSnapshotManager
 from tests.support import peer

@@ -26,8 +26,8 @@ from moldau.streams.runtime.assignors import STRATEGY
 from moldau.streams.runtime.edits.edit_guard import EditPolicy
 from moldau.streams.runtime.membership import GroupMembership
 from moldau.streams.runtime.status import ProgramStatus
-from moldau.streams.runtime.transactional_writer import TransactionalWriter
 from moldau.streams.runtime.worker import StreamWorker
+from moldau.streams.runtime.writing.transactional_writer import TransactionalWriter
 from moldau.worker.shutdown import ShutdownFlag
 from tests.streams.brokers import small_broker
 from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS, ThreadedBroker

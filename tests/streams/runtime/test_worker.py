@@ -253,7 +253,7 @@ def test_a_raised_transaction_timeout_returns_to_the_default(tmp_path: Path, mon
             super().__init__(settings)
 
     monkeypatch.setattr("confluent_kafka.Producer", Observed)
-    monkeypatch.setattr("moldau.streams.runtime.transaction_timeout._QUICK_COMMITS", 1)
+    monkeypatch.setattr("moldau.streams.runtime.writing.transaction_timeout._QUICK_COMMITS", 1)
     app = App("test")
     app.stream("words", value=str).map(str.upper, value=str).to("out")
     with small_broker(tmp_path) as broker:

@@ -41,11 +41,11 @@ from moldau.streams.runtime.edits.manifest_topic import MANIFEST_KEY, ManifestTo
 from moldau.streams.runtime.edits.promotions import idle_digest
 from moldau.streams.runtime.input_partitions import keyed_topics
 from moldau.streams.runtime.internal_topics import planned_partitions, prepare_topics, topic_ids
-from moldau.streams.runtime.rejected_records import RejectedRecords
 from moldau.streams.runtime.state_restorer import pieces
-from moldau.streams.runtime.transaction_timeout import TransactionTimeout
-from moldau.streams.runtime.transactional_writer import TransactionalWriter
 from moldau.streams.runtime.worker_context import ProgramContext
+from moldau.streams.runtime.writing.rejected_records import RejectedRecords
+from moldau.streams.runtime.writing.transaction_timeout import TransactionTimeout
+from moldau.streams.runtime.writing.transactional_writer import TransactionalWriter
 from moldau.streams.state.size_limit import SizeLimit
 
 logger = logging.getLogger("moldau.streams")

@@ -18,11 +18,11 @@ from moldau.client.model import LATEST
 from moldau.core.protocol.batch import Record
 from moldau.streams import App, col, when
 from moldau.streams.errors import Unwritable, WriteFailed
-from moldau.streams.runtime.oversized_records import OversizedRecords
-from moldau.streams.runtime.rejected_records import RejectedRecords, fingerprint
-from moldau.streams.runtime.transaction_timeout import TransactionTimeout
-from moldau.streams.runtime.transactional_writer import TransactionalWriter
 from moldau.streams.runtime.worker import StreamWorker
+from moldau.streams.runtime.writing.oversized_records import OversizedRecords
+from moldau.streams.runtime.writing.rejected_records import RejectedRecords, fingerprint
+from moldau.streams.runtime.writing.transaction_timeout import TransactionTimeout
+from moldau.streams.runtime.writing.transactional_writer import TransactionalWriter
 from moldau.worker.shutdown import ShutdownFlag
 from tests.streams.brokers import small_broker
 from tests.support.scale import only_in_prove

@@ -5,9 +5,9 @@ from unittest.mock import Mock
 import pytest
 from confluent_kafka import KafkaError, KafkaException
 
-from moldau.streams.runtime.rejected_records import RejectedRecords
-from moldau.streams.runtime.transaction_timeout import TransactionTimeout
-from moldau.streams.runtime.transactional_writer import TransactionalWriter
+from moldau.streams.runtime.writing.rejected_records import RejectedRecords
+from moldau.streams.runtime.writing.transaction_timeout import TransactionTimeout
+from moldau.streams.runtime.writing.transactional_writer import TransactionalWriter
 
 
 def writer_and_produce(rejected):

@@ -16,7 +16,7 @@ from moldau.core.protocol.batch import NO_PRODUCER, RecordBatch
 from moldau.streams.columnar.binary import ByteStrings, as_list, as_spans, count_of
 from moldau.streams.columnar.records import ValueSpans
 from moldau.streams.execution.error_handling import OffsetCallback
-from moldau.streams.runtime.record_chunks import CHUNK_RECORDS_MIN, ChunkEncoder
+from moldau.streams.runtime.writing.record_chunks import CHUNK_RECORDS_MIN, ChunkEncoder
 
 
 class ChangelogBuffer:

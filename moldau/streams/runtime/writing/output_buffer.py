@@ -14,7 +14,7 @@ from moldau.client.producer.open_batch import RECORD_BYTES, EncodedBatch, Record
 from moldau.streams.columnar.binary import spans_of
 from moldau.streams.columnar.keys import partitions_of
 from moldau.streams.columnar.owners import split_rows
-from moldau.streams.runtime.record_chunks import CHUNK_RECORDS_MIN, ChunkEncoder
+from moldau.streams.runtime.writing.record_chunks import CHUNK_RECORDS_MIN, ChunkEncoder
 
 _BYTES_MAX = 32 << 20
 _TIMESTAMP_MAX = (1 << 62) - 1

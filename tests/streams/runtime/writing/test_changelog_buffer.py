@@ -5,7 +5,7 @@ import random
 import pytest
 
 from moldau.core.protocol.batch import read_batches
-from moldau.streams.runtime.changelog_buffer import ChangelogBuffer
+from moldau.streams.runtime.writing.changelog_buffer import ChangelogBuffer
 
 
 @pytest.mark.parametrize("compression", ["none", "lz4", "zstd"])

@@ -14,7 +14,7 @@ from collections import OrderedDict
 from confluent_kafka import KafkaError, Message
 
 from moldau.streams.execution.error_handling import Headers
-from moldau.streams.runtime.oversized_records import OversizedRecords
+from moldau.streams.runtime.writing.oversized_records import OversizedRecords
 
 PERMANENT = frozenset(
     {

@@ -32,12 +32,12 @@ from moldau.streams.columnar.binary import ByteStrings, as_list, count_of
 from moldau.streams.dsl.time_rules import OUTPUT_AHEAD_MS
 from moldau.streams.errors import Unwritable, WriteFailed
 from moldau.streams.execution.error_handling import Headers, OffsetCallback
-from moldau.streams.runtime.changelog_buffer import ChangelogBuffer
-from moldau.streams.runtime.direct_writes import DirectWrites, small_transaction_bytes
-from moldau.streams.runtime.output_buffer import OutputBuffer
-from moldau.streams.runtime.record_chunks import ChunkEncoder
-from moldau.streams.runtime.rejected_records import PERMANENT, RejectedRecords, fingerprint, with_headers
-from moldau.streams.runtime.transaction_timeout import DEFAULT_MS, SETTING, TransactionTimeout
+from moldau.streams.runtime.writing.changelog_buffer import ChangelogBuffer
+from moldau.streams.runtime.writing.direct_writes import DirectWrites, small_transaction_bytes
+from moldau.streams.runtime.writing.output_buffer import OutputBuffer
+from moldau.streams.runtime.writing.record_chunks import ChunkEncoder
+from moldau.streams.runtime.writing.rejected_records import PERMANENT, RejectedRecords, fingerprint, with_headers
+from moldau.streams.runtime.writing.transaction_timeout import DEFAULT_MS, SETTING, TransactionTimeout
 
 logger = logging.getLogger("moldau.streams")
 

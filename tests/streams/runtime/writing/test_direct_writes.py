@@ -26,10 +26,10 @@ from moldau.core.protocol.messages.produce import ProduceRequest, ProduceRespons
 from moldau.streams.columnar.binary import as_spans
 from moldau.streams.errors import WriteFailed
 from moldau.streams.execution.changelog_writer import ChangelogWriter
-from moldau.streams.runtime.direct_writes import RESUME_COMMITS_MIN, small_transaction_bytes
-from moldau.streams.runtime.rejected_records import RejectedRecords
-from moldau.streams.runtime.transaction_timeout import TransactionTimeout
-from moldau.streams.runtime.transactional_writer import TransactionalWriter
+from moldau.streams.runtime.writing.direct_writes import RESUME_COMMITS_MIN, small_transaction_bytes
+from moldau.streams.runtime.writing.rejected_records import RejectedRecords
+from moldau.streams.runtime.writing.transaction_timeout import TransactionTimeout
+from moldau.streams.runtime.writing.transactional_writer import TransactionalWriter
 from tests.streams.brokers import small_broker
 from tests.support import peer
 from tests.support.brokers.cluster import Cluster

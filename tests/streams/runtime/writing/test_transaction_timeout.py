@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.streams.runtime.transaction_timeout import SETTING, TransactionTimeout
+from moldau.streams.runtime.writing.transaction_timeout import SETTING, TransactionTimeout
 
 
 class Worker:

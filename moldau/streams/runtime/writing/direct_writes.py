@@ -18,7 +18,7 @@ from moldau.client.producer.direct_producer import Batches, DirectProducer, supp
 from moldau.client.producer.open_batch import RecordTuple
 from moldau.core.base.errors import MoldauError
 from moldau.streams.errors import WriteFailed
-from moldau.streams.runtime.output_buffer import OutputBuffer
+from moldau.streams.runtime.writing.output_buffer import OutputBuffer
 
 logger = logging.getLogger("moldau.streams")
 

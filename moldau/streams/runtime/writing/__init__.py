@@ -1,0 +1,1 @@
+"""Writes outputs, changelogs and offsets in transactions, and handles the records that a broker rejects."""
