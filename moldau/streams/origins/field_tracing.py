@@ -19,6 +19,7 @@ from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.direct_views import DirectViewNode
 from moldau.streams.dsl.operator_traits import KeyOrigin
 from moldau.streams.dsl.row_metadata import TIMESTAMP
+from moldau.streams.dsl.sinks import EncodeNode
 from moldau.streams.dsl.stateless import FieldsKeyNode, KeyNode, RecordMapNode, SelectNode
 from moldau.streams.dsl.topology import (
     AggregationNode,
@@ -153,6 +154,8 @@ def _input_parts(step: Step, name: str, inputs: list[ValueType]) -> Iterable[str
         return _unlisted_parts(what, name)
     if name.startswith(MARK) and name not in (OTHER_FIELDS, _ANY_FIELD):
         return [name]
+    if isinstance(what, EncodeNode):
+        return [VALUE]
     if isinstance(what, DirectViewNode):
         return [what.passed[name]] if name in what.passed else _OF_VALUE
     if isinstance(what, SelectNode):
