@@ -32,7 +32,7 @@ from moldau.streams.dsl.topology import (
     captured_table_of,
 )
 from moldau.streams.dsl.values.expressions import Expr, fields_of, record_key
-from moldau.streams.dsl.values.field_types import TYPE_MARK
+from moldau.streams.dsl.values.field_types import TYPE_MARK, FieldSchema
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.streams.editing.program_graph import ProgramGraph
 from moldau.streams.origins.value_layout import has_hooks, has_named_fields, is_open, names_in_topic
@@ -171,6 +171,8 @@ def _input_parts(step: Step, name: str, inputs: list[ValueType]) -> Iterable[str
     # A function with `keeps_fields` never copies one field's value into another existing field.
     if isinstance(what, MapNode) and not getattr(what.function, "keeps_fields", False):
         return _OF_VALUE
+    if len(inputs) > 1 and step.value.schema.is_open:
+        return _combined_parts(step.value.schema, name, inputs)
     known = [field for value in inputs for field in value.schema]
     if name in known or (len(inputs) == 1 and is_open(inputs[0])):
         return [name]
@@ -178,6 +180,17 @@ def _input_parts(step: Step, name: str, inputs: list[ValueType]) -> Iterable[str
     # have been replaced: `explode`, for example, replaces a list field with a field for one item.
     renamed = [field for field in known if name.endswith(field) or (len(inputs) == 1 and not _has(step.value, field))]
     return renamed if renamed and not is_open(step.value) and not any(map(is_open, inputs)) else _OF_VALUE
+
+
+def _combined_parts(result: FieldSchema, name: str, inputs: list[ValueType]) -> Iterable[str]:
+    """Return the input parts behind a field of the dicts that a join or a merge returns."""
+    if name not in (OTHER_FIELDS, _ANY_FIELD):
+        return [name, name.removeprefix(result.prefix)]
+    left, *others = inputs
+    listed = {*left.schema, *(result.prefix + field for value in others for field in value.schema)}
+    # The result of a merge lists only the fields of its first input.
+    keeps_names = listed <= result.keys() and not (result.prefix and any(map(is_open, others)))
+    return [name] if keeps_names else _OF_VALUE
 
 
 def _unlisted_parts(what: SelectNode, name: str) -> Iterator[str]:

@@ -27,3 +27,31 @@ def test_a_table_with_new_keys_keeps_its_masks(value):
     app = App("shop")
     app.table("people", value=value, name="rows").with_key(col("city", str)).to("out")
     assert hidden_fields(app, "email", "city") == "email"
+
+
+def test_merged_dicts_keep_their_masks():
+    app = App("shop")
+    app.stream("others").merge(app.stream("people"), name="both").to("out")
+    assert hidden_fields(app, "email", "city") == "email"
+
+
+def test_a_field_that_only_one_merged_stream_computes_is_hidden():
+    app = App("shop")
+    app.stream("others").merge(app.stream("people").with_columns(who=col("email", str)), name="both").to("out")
+    assert hidden_fields(app, "who") == "all"
+
+
+@pytest.mark.parametrize(
+    ("value", "prefix", "hidden"), [(dict, "", "email"), (Person, "its_", "its_email"), (dict, "its_", "all")]
+)
+def test_joined_dicts_keep_their_masks(value, prefix, hidden):
+    app = App("shop")
+    app.stream("orders").join(app.table("people", value=value), prefix=prefix).to("out")
+    assert hidden_fields(app, f"{prefix}email", f"{prefix}city", "total") == hidden
+
+
+def test_a_field_of_a_joined_dict_is_found_by_its_prefix():
+    app = App("shop")
+    joined = app.stream("orders").join(app.table("people"), prefix="its_")
+    joined.select(who=col("its_email", str), town=col("its_city", str)).to("out")
+    assert hidden_fields(app, "who", "town") == "who"

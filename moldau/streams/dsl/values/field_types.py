@@ -218,11 +218,13 @@ class FieldSchema(dict[str, FieldType]):
     """Maps the declared fields of a value to their types.
 
     Indexing also resolves derived column names, such as "a.b" and "n::int". `is_open` means that the values are dicts,
-    which may have undeclared fields.
+    which may have undeclared fields. If the dicts are the results of a join, `prefix` is what the join has prepended to
+    the field names of its right side.
     """
 
-    def __init__(self, fields: FieldTypes, *, is_open: bool = False) -> None:
+    def __init__(self, fields: FieldTypes, *, is_open: bool = False, prefix: str = "") -> None:
         super().__init__(fields)
+        self.prefix = prefix
         self.is_open = is_open
 
     def __missing__(self, name: str) -> FieldType:

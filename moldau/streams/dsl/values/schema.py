@@ -258,7 +258,8 @@ def combined_type(
             raise ValueError(f"both sides {verb} a field {names}: set prefix= to rename the right side's fields")
     if left.schema.is_open or right.schema.is_open:
         known = {**left.schema, **{prefix + name: kind for name, kind in right.schema.items()}}
-        return CombinedType(ValueType(dict, FieldSchema(known, is_open=True)), _dict_combiner(left, right, prefix))
+        schema = FieldSchema(known, is_open=True, prefix=prefix)
+        return CombinedType(ValueType(dict, schema), _dict_combiner(left, right, prefix))
     value = struct_type(f"{left.type.__name__}Joined", [*ours, *theirs])
     create = value.type
     first = left.as_tuple()
