@@ -52,7 +52,8 @@ class StoredOrigins:
         """Return the derivations that a topic declares. They call the topic `name`, by default its own name."""
         name = name or topic
         declared = decode_declaration(name, self.texts.get(topic, ""))
-        table = decode_table(topic, self.views[topic]) if self.views.get(topic) else None
+        # An operator has another name for a tenant's table. The name needs no check, as origins can only add masks.
+        table = decode_table(None, self.views[topic]) if self.views.get(topic) else None
         return declared.union(_table_derivations(name, table)) if table else declared
 
 

@@ -109,18 +109,18 @@ def topic_name(name: str) -> str:
     return re.sub(r"[^a-zA-Z0-9._-]", "_", name)
 
 
-def decode_table(topic: str, data: str | None) -> TableDeclaration | None:
+def decode_table(topic: str | None, data: str | None) -> TableDeclaration | None:
     """Decode the stored declaration of a topic. Return None if it is empty or invalid.
 
     A declaration is valid only on the topic that its names give. Otherwise the writer of any topic could take over the
-    name of another table.
+    name of another table. If `topic` is None, the name is not checked.
     """
     try:
         table = msgspec.json.decode(data or "", type=prepared(TableDeclaration))
     except (msgspec.DecodeError, ValueError, RecursionError):
         return None
     has_names = all((table.prefix, table.namespace, table.table, table.columns))
-    return table if has_names and table.topic == topic and set(table.key) <= table.columns.keys() else None
+    return table if has_names and topic in (None, table.topic) and set(table.key) <= table.columns.keys() else None
 
 
 def read_tables(brokers: BrokerPool, topics: Collection[str]) -> dict[str, TableDeclaration]:

@@ -3,6 +3,7 @@
 from contextlib import closing
 from itertools import count
 
+import msgspec
 import pytest
 
 from moldau.client.admin import acls, tenants
@@ -13,6 +14,7 @@ from moldau.client.net.sasl_mechanisms import without_login
 from moldau.client.net.user_logins import LoginTarget
 from moldau.client.origins.publisher import OriginPublisher
 from moldau.client.origins.store import read_origins
+from moldau.client.views.captured_tables import ColumnRename, TableDeclaration
 from moldau.core.base.errors import KafkaError
 from moldau.core.protocol.derivations import Derivation
 from moldau.core.protocol.messages.describe_configs import ORIGINS_CONFIG
@@ -87,6 +89,17 @@ def test_a_mask_follows_a_share_and_outlives_it(site):
     assert not any("customers" in row.source for topic in seen.texts for row in seen.derivations(topic))
     tenants.unshare_topic(site.root, "red", view, "blue")
     assert shown(site, "blue/admin", copy) == MASKED
+
+
+def test_a_renamed_column_of_a_tenants_table_is_masked_for_an_operator_and_in_a_share(site):
+    rename = ColumnRename("email", "contact", 0, "1")
+    table = TableDeclaration("shop", "public", "people", {"contact": "VARCHAR"}, renames=(rename,))
+    configs = {"moldau.view": msgspec.json.encode(table).decode()}
+    Admin(site.connection("red/admin")).create_replicated_topic(table.topic, 1, -1, configs)
+    tenants.share_topic(site.root, "red", table.topic, "blue", "people")
+    with closing(ServerMasks(column_rules(table.topic, "email"), [LoginTarget("", site.root)])) as masks:
+        for user, topic in ("root", f"red.{table.topic}"), ("blue/admin", "people"):
+            assert apply_rules(masks.resolver(site.connection(user)).mask(topic).value, {}, ROW) == MASKED
 
 
 def test_a_tenant_learns_nothing_by_declaring_another_tenants_topic_as_its_source(site):
