@@ -172,14 +172,17 @@ class _TableMasks:
         # What the program's own topics inherit is left out, because the table's origins say that more precisely.
         return [
             *map(self._masks.own_mask, changelogs),
-            *(self._topic_mask(topic, is_input=True) for topic in (*program.source_topics, *program.joined_topics)),
-            *(self._topic_mask(topic, is_input=False) for topic in program.outputs),
+            *(self._topic_mask(topic, table.changelog) for topic in (*program.source_topics, *program.joined_topics)),
+            *map(self._topic_mask, program.outputs),
         ]
 
-    def _read_topic_mask(self, topic: str, *, is_input: bool) -> TopicMask:
-        """Return a topic's masking rules, extended to the other names of fields in its schemas or source database."""
+    def _read_topic_mask(self, topic: str, changelog: str = "") -> TopicMask:
+        """Return a topic's masking rules, extended to the other names of fields in its schemas or source database.
+
+        For an input, `changelog` is the topic of the table, and the result includes the inherited masks.
+        """
         context = self._context
-        mask = self._masks.masks([topic])[topic] if is_input else self._masks.own_mask(topic)
+        mask = self._masks.input_mask(topic, changelog) if changelog else self._masks.own_mask(topic)
         if not any(rule.fields for rule in mask.value):
             return mask
         names = FieldPaths()

@@ -96,12 +96,16 @@ class MaskResolver:
         if not self._follows:
             return {topic: self.own_mask(topic) for topic in topics}
         self.load(topics)
-        masks = {}
-        for topic in topics:
-            name = self.full_name(topic)
-            own_mask = partial(self._source_mask, name)
-            masks[topic] = inherited_masks(self.derivations(topic), [name], own_mask, self._rules.released)[name]
-        return masks
+        return {topic: self._inherited(topic, self.derivations(topic)) for topic in topics}
+
+    def input_mask(self, source: str, topic: str) -> TopicMask:
+        """Return the mask of a source from which `topic` is derived.
+
+        Unlike `masks`, this knows what a deleted source had inherited, because `topic` repeats its declaration.
+        """
+        if not self._follows:
+            return self.own_mask(source)
+        return self._inherited(source, self.derivations(source) | self.derivations(topic))
 
     def touches(self, topics: Collection[str]) -> bool:
         """Return whether anything is masked in any of the topics.
@@ -144,6 +148,10 @@ class MaskResolver:
         """The snapshot from which the declarations of sources are taken."""
         server = self._server
         return OriginSnapshot(server) if server is not None and server.is_accepted() else self._user
+
+    def _inherited(self, topic: str, derivations: Collection[Derivation]) -> TopicMask:
+        name = self.full_name(topic)
+        return inherited_masks(derivations, [name], partial(self._source_mask, name), self._rules.released)[name]
 
     def _may_follow(self, source: str) -> bool:
         """Return whether a source's own declaration may be read for this user.

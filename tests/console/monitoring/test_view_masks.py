@@ -57,7 +57,7 @@ def test_a_rule_for_a_views_own_topic_hides_the_key_column(monkeypatch):
     app.sql(f"{TABLES} CREATE MATERIALIZED VIEW v AS SELECT email contact, count(*) a FROM t GROUP BY email, n")
     (table,) = (table for table in described(app.plan()).tables if table.name == "v")
     row = {"_key": '["secret",1]', "contact": "secret", "a": 1}
-    own_mask = program_tables._TableMasks(context)._topic_mask("v", is_input=False)
+    own_mask = program_tables._TableMasks(context)._topic_mask("v")
     assert masked_row(row, table, [own_mask]) == dict.fromkeys(row, "•••") | {"a": 1}
 
 

@@ -70,6 +70,16 @@ def test_a_mask_passes_a_topic_that_the_user_cannot_see_or_that_is_deleted(site,
     assert shown(site, "red/analyst", last, has_login=has_login) == MASKED
 
 
+def test_a_table_knows_the_masks_of_its_deleted_input(site):
+    middle, changelog = new_topic(site), new_topic(site)
+    declare(site, middle, "customers", "email")
+    declare(site, changelog, middle)
+    Admin(site.connection("red/admin")).delete_topic(middle)
+    with closing(ServerMasks(column_rules("red.customers", "email"))) as masks:
+        mask = masks.resolver(site.connection("red/admin")).input_mask(middle, changelog)
+    assert apply_rules(mask.value, {}, ROW) == MASKED
+
+
 def test_the_servers_login_finds_what_a_hidden_source_has_declared_since(site):
     middle, last = new_topic(site), new_topic(site, right="read")
     declare(site, last, middle)
