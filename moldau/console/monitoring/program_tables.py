@@ -169,8 +169,11 @@ class _TableMasks:
             return None
         # A view may share its aggregation's changelog. A rule for the changelog of its own name still applies.
         changelogs = dict.fromkeys([table.changelog, f"{program.name}-{table.name}-changelog"])
-        # What the program's own topics inherit is left out, because the table's origins say that more precisely.
+        # A changelog's records are hidden completely, but it also names the columns that any version has computed from
+        # masked fields. What the outputs inherit is left out, because the table's origins say that more precisely.
+        stored = self._masks.masks([table.changelog])[table.changelog]
         return [
+            TopicMask(value=[rule for rule in stored.value if rule.fields]),
             *map(self._masks.own_mask, changelogs),
             *(self._topic_mask(topic, table.changelog) for topic in (*program.source_topics, *program.joined_topics)),
             *map(self._topic_mask, program.outputs),

@@ -20,7 +20,7 @@ from moldau.streams.dsl.sinks import EncodeNode
 from moldau.streams.dsl.stateless import RouteNode, SelectNode
 from moldau.streams.dsl.topology import SinkNode, SourceNode, Step
 from moldau.streams.editing.manifest import checkpoint_topic
-from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph, topic_read_by
+from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph, state_topic, topic_read_by
 from moldau.streams.origins.field_tracing import trace
 from moldau.streams.origins.value_layout import has_hooks, has_named_fields, is_open, names_in_topic
 
@@ -43,6 +43,7 @@ class OutputOrigins:
             if topic in plan.internal_topics or topic == checkpoint_topic(plan.app):
                 # State and repartitioned records have formats of their own, and may hold an input's original bytes.
                 derivations = [row for source in graph.input_topics for row in computed_from(source, topic)]
+                derivations += _of_stored_columns(graph, topic)
             elif topic in graph.sinks or topic in plan.dead_letters:
                 derivations = [*_of_output(graph, topic), *_of_dead_letters(graph, topic)]
             else:
@@ -90,6 +91,18 @@ def _added_fields(steps: Iterable[Step]) -> Iterator[str]:
     for step in steps:
         if isinstance(step.what, SelectNode):
             yield from (*step.what.computed, *step.what.passed)
+
+
+def _of_stored_columns(graph: ProgramGraph, changelog: str) -> Iterator[Derivation]:
+    """Yield the derivations of the columns of the tables that a changelog stores.
+
+    State can outlive the version of the program that has computed it, so the console cannot rely on the current steps.
+    """
+    steps = [step for step, stage in graph.stages.items() if state_topic(stage) == changelog]
+    steps += [view.step for view in graph.plan.direct_views.values() if view.table in steps]
+    for step in steps:
+        for name in step.value.schema:
+            yield from _traced(graph, step, [name], changelog, names_in_topic(step.value, name))
 
 
 def _of_dead_letters(graph: ProgramGraph, topic: str) -> Iterator[Derivation]:

@@ -5,7 +5,7 @@ import pytest
 
 from moldau.serialization.masks.inheritance import inherited_masks
 from moldau.serialization.masks.rules import HIDDEN, apply_rules, column_rules
-from moldau.streams import App, col
+from moldau.streams import App, col, count, max
 from moldau.streams.origins.outputs import OutputOrigins
 
 
@@ -55,3 +55,10 @@ def test_a_field_of_a_joined_dict_is_found_by_its_prefix():
     joined = app.stream("orders").join(app.table("people"), prefix="its_")
     joined.select(who=col("its_email", str), town=col("its_city", str)).to("out")
     assert hidden_fields(app, "who", "town") == "who"
+
+
+def test_a_changelog_names_the_origins_of_its_columns():
+    app = App("shop")
+    app.stream("people", value=Person).group_by("city").aggregate("cities", contact=max("email"), n=count())
+    derivations = OutputOrigins(app.plan()).derivations_of("shop-cities-changelog")
+    assert {row.part for row in derivations if row.source_part == "email"} == {"contact"}
