@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import Any
 
 from moldau.streams.columnar.row_formats import row_format
 from moldau.streams.dsl.values.schema import ValueType, value_type
 from moldau.streams.dsl.values.value_classes import is_model
+
+_WHOLE_MODEL_FLAGS = ("custom_init", "default_factory_takes_data", "is_field_serializer")
 
 
 def is_open(value: ValueType) -> bool:
@@ -27,12 +30,21 @@ def has_hooks(value: ValueType) -> bool:
     return any(map(_has_hooks, _classes(value)))
 
 
+@lru_cache(256)
 def _has_hooks(cls: Any) -> bool:
     if not is_model(cls):
         return hasattr(cls, "__post_init__")
     decorators = cls.__pydantic_decorators__
     hooks = decorators.model_validators, decorators.model_serializers, cls.model_computed_fields
-    return any(hooks) or cls.__pydantic_post_init__ is not None
+    return any(hooks) or cls.__pydantic_post_init__ is not None or _sees_other_fields(cls.__pydantic_core_schema__)
+
+
+def _sees_other_fields(schema: object) -> bool:
+    """Return whether Pydantic's core schema has a function that gets more than the value of its own field."""
+    if not isinstance(schema, dict):
+        return isinstance(schema, list | tuple) and any(map(_sees_other_fields, schema))
+    is_found = schema.get("type") == "with-info" or any(schema.get(flag) is True for flag in _WHOLE_MODEL_FLAGS)
+    return is_found or any(map(_sees_other_fields, schema.values()))
 
 
 def names_in_topic(value: ValueType, name: str) -> list[str]:

@@ -1,6 +1,7 @@
 """Steps that only copy fields pass on the masks of these fields, and no others."""
 
 import msgspec
+import pydantic
 import pytest
 
 from moldau.serialization.masks.inheritance import inherited_masks
@@ -62,3 +63,38 @@ def test_a_changelog_names_the_origins_of_its_columns():
     app.stream("people", value=Person).group_by("city").aggregate("cities", contact=max("email"), n=count())
     derivations = OutputOrigins(app.plan()).derivations_of("shop-cities-changelog")
     assert {row.part for row in derivations if row.source_part == "email"} == {"contact"}
+
+
+class Model(pydantic.BaseModel):
+    email: str
+    city: str
+
+
+class Trimming(Model):
+    trim = pydantic.field_validator("city")(lambda city: city.strip())
+
+
+class Validating(Model):
+    copy_email = pydantic.field_validator("city")(lambda _city, info: info.data["email"])
+
+
+class Serializing(Model):
+    @pydantic.field_serializer("city")
+    def copy_email(self, _city):
+        return self.email
+
+
+class Defaulting(Model):
+    city: str = pydantic.Field(default_factory=lambda fields: fields["email"])
+
+
+class Initializing(Model):
+    def __init__(self, email):
+        super().__init__(email=email, city=email)
+
+
+@pytest.mark.parametrize("value", [Trimming, Validating, Serializing, Defaulting, Initializing])
+def test_a_models_code_that_sees_other_fields_counts_as_a_function(value):
+    app = App("shop")
+    app.stream("people", value=value).to("out")
+    assert hidden_fields(app, "email", "city") == ("email" if value is Trimming else "all")
