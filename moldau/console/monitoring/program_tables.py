@@ -31,7 +31,7 @@ from moldau.console.services import TIMEOUT_S, registry
 from moldau.console.site import ConsoleOptions
 from moldau.console.sql.messages import ReadableTable
 from moldau.core.base.errors import MoldauError
-from moldau.serialization.masks.inheritance import reaches
+from moldau.serialization.masks.path_overlap import reaches
 from moldau.serialization.masks.paths import FieldPaths, with_renames
 from moldau.serialization.masks.rules import FieldMask, TopicMask, mask_fields
 

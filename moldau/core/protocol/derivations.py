@@ -24,7 +24,7 @@ import msgspec
 from moldau.core.base.options import SHORT_MAX
 from moldau.core.protocol.messages.describe_configs import SHARED_ORIGIN
 
-# A part of a record is a top-level field of its value, or one of these. No field's name starts with MARK.
+# A part of a record is the dotted path of a field of its value, or one of these. No field's name starts with MARK.
 MARK = "\1"
 KEY = f"{MARK}key"
 VALUE = f"{MARK}value"  # As a source, it is any field. Otherwise it is the whole value.
@@ -33,9 +33,12 @@ HEADERS = f"{MARK}headers"  # Paired with itself, it means that headers keep the
 HEADER = f"{MARK}header "  # the prefix of one header's name
 ALL_HEADERS = f"{HEADER}*"  # every header of the derived record
 NESTED = ".*"  # the suffix of a source field that may contain other fields
+COPIED = ".="  # the suffix of such a field if the derived part has its value unchanged
+LIST_ITEM = "0"  # the step of a source field's path that stands for any item of a list
 
 # A source is a topic's name, or one of these.
 UNKNOWN_SOURCE = "?"  # the source that a damaged item may have named
+ANY_SOURCE = "*"  # every topic
 BY_ID = "@"  # the prefix of the id of another tenant's topic
 OUTSIDE = "/"  # the prefix of a name to which the reader's tenant prefix does not apply
 
@@ -64,6 +67,11 @@ class _Item(msgspec.Struct):
 
 
 _cache: dict[tuple[str, str], frozenset[Derivation]] = {}  # decoded declarations, by topic and text
+
+
+def field_of(part: str) -> str:
+    """Return the dotted path of a source field, without its suffix."""
+    return part[:-2] if part.endswith((NESTED, COPIED)) else part
 
 
 def copy_of(source: str, topic: str) -> set[Derivation]:
@@ -149,7 +157,7 @@ def _translated(name: str, writers_name: str, readers_name: str) -> str:
     """Translate a topic's name from a writer's form to a reader's, given both names of one other topic."""
     if name == writers_name:
         return readers_name
-    if name.startswith((UNKNOWN_SOURCE, BY_ID, OUTSIDE)):
+    if name.startswith((UNKNOWN_SOURCE, ANY_SOURCE, BY_ID, OUTSIDE)):
         return name
     if readers_name.endswith(f".{writers_name}"):
         return readers_name.removesuffix(writers_name) + name

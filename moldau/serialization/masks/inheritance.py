@@ -7,18 +7,30 @@ computation, so it also ends for topics that are derived from themselves or from
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from itertools import takewhile
 
 from moldau.client.origins.store import COPYING_HEADERS
-from moldau.core.protocol.derivations import ALL_HEADERS, HEADER, HEADERS, KEY, NESTED, OTHER_FIELDS, VALUE, Derivation
+from moldau.core.protocol.derivations import (
+    ALL_HEADERS,
+    COPIED,
+    HEADER,
+    HEADERS,
+    KEY,
+    MARK,
+    OTHER_FIELDS,
+    VALUE,
+    Derivation,
+    field_of,
+)
+from moldau.serialization.masks.path_overlap import ENVELOPES, WILDCARDS, masked_inside
 from moldau.serialization.masks.rules import ANY_HEADER, FieldMask, FieldPath, TopicMask
 
 RELEASED_KEY = "_key"  # in a rule's `release`, this name stands for the record key
-# Kafka Connect and Debezium wrap rows in these fields. A masking rule may start with one of them, although a program
-# sees only the unwrapped fields.
-_ENVELOPES = ("payload", "before", "after")
+# Topics that copy each other's members could make paths grow for ever. Beyond these limits, a whole field is hidden.
+_DEPTH_MAX = 16
+_RULES_MAX = 1000
 
 
 @dataclass(slots=True)
@@ -45,6 +57,9 @@ class _GrowingMask:
             self.value |= dict.fromkeys(filter(None, map(self._without_released, source.value)))
         elif part == HEADERS:
             self.headers = {**dict(source.headers), **self.headers}
+        elif source_part.endswith(COPIED) and not part.startswith(MARK):
+            for inner, text in _masked_in_field(source, source_part):
+                self._hide_inside(part, inner, text)
         elif (text := next(_replacements(source, source_part), None)) is not None:
             self._hide(part, text, _wrappers(source, source_part) if row.source == row.topic else [])
         if part == source_part == KEY and RELEASED_KEY not in self.released:
@@ -58,8 +73,19 @@ class _GrowingMask:
             self.value[FieldMask(whole=True, text=text, shown=self.released)] = None
         elif part.startswith(HEADER):
             self.headers.setdefault(ANY_HEADER if part == ALL_HEADERS else part.removeprefix(HEADER).lower(), text)
-        elif part not in self.released:
-            paths = {(*wrapper, part) for wrapper in [(), *wrappers]}
+        else:
+            self._hide_paths(part, {(*wrapper, *part.split(".")) for wrapper in [(), *wrappers]}, text)
+
+    def _hide_inside(self, part: str, inner: FieldPath, text: str) -> None:
+        """Hide a path inside a copied field. The copy may lack the first steps, which may be names of types."""
+        steps = tuple(part.split("."))
+        is_exact = inner and len(steps) + len(inner) <= _DEPTH_MAX and len(self.value) < _RULES_MAX
+        self._hide_paths(
+            part, {steps + inner[skipped:] for skipped in range(len(inner))} if is_exact else {steps}, text
+        )
+
+    def _hide_paths(self, part: str, paths: set[FieldPath], text: str) -> None:
+        if self.released.isdisjoint([part, part.partition(".")[0]]):
             self.value[FieldMask(fields=tuple(sorted(paths)), text=text)] = None
 
     def _without_released(self, rule: FieldMask) -> FieldMask:
@@ -126,31 +152,23 @@ def _replacements(mask: TopicMask, part: str) -> Iterator[str]:
         if (text := mask.header_text(part.removeprefix(HEADER))) is not None:
             yield text
     else:
-        name = part.removesuffix(NESTED)
-        for rule in mask.value:
-            is_reached = any(reaches(path, [name], is_nested=name != part) for path in rule.fields)
-            if is_reached or (rule.whole and name not in rule.shown):
-                yield rule.text
+        yield from (text for _, text in _masked_in_field(mask, part))
 
 
-def reaches(path: Sequence[str], fields: Collection[str], *, is_nested: bool) -> bool:
-    """Return whether a masked path may cover one of the `fields`, or a part of one. Case is ignored.
-
-    `is_nested` says whether the fields may contain other fields.
-    """
-    if not path:
-        return bool(fields)
-    name = path[0].lower()
-    is_wildcard = path[0] in ("*", "**")
-    if (is_wildcard and is_nested) or any(name in (field.lower(), *field.lower().split(".")) for field in fields):
-        return True
-    return (is_wildcard or name in _ENVELOPES) and reaches(path[1:], fields, is_nested=is_nested)
+def _masked_in_field(mask: TopicMask, part: str) -> Iterator[tuple[FieldPath, str]]:
+    """Yield each path that a mask hides inside a source's field, with its replacement."""
+    name = field_of(part)
+    for rule in mask.value:
+        if rule.whole and rule.shown.isdisjoint([name, name.partition(".")[0]]):
+            yield (), rule.text
+        for path in rule.fields:
+            yield from ((inner, rule.text) for inner in sorted(masked_inside(path, name, is_nested=name != part)))
 
 
 def _wrappers(mask: TopicMask, name: str) -> Iterator[FieldPath]:
     """Yield the envelopes and wildcards with which rules name a field. Its former names are in the same places."""
     for path in (path for rule in mask.value for path in rule.fields):
-        wrapper = tuple(takewhile(lambda step: step in (*_ENVELOPES, "*", "**"), path))
+        wrapper = tuple(takewhile(lambda step: step in (*ENVELOPES, *WILDCARDS), path))
         if path[len(wrapper) :][:1] == (name,):
             yield wrapper
 
@@ -158,5 +176,5 @@ def _wrappers(mask: TopicMask, name: str) -> Iterator[FieldPath]:
 def _unwrapped(path: FieldPath) -> Iterator[FieldPath]:
     """Yield a path, and what is left of it inside each envelope with which it starts."""
     yield path
-    if path[0] in _ENVELOPES:
+    if path[0] in ENVELOPES:
         yield from _unwrapped(path[1:]) if path[1:] else [("*",)]

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from msgspec import inspect as mi
 
-from moldau.core.protocol.derivations import HEADER, HEADERS, KEY, MARK, NESTED, OTHER_FIELDS, VALUE
+from moldau.core.protocol.derivations import COPIED, HEADER, HEADERS, KEY, MARK, NESTED, OTHER_FIELDS, VALUE
 from moldau.streams.columnar.computed_field import timestamp_fields
 from moldau.streams.columnar.row_formats import row_format
 from moldau.streams.dsl.aggregate_kinds import Algorithm, Takes
@@ -31,11 +32,11 @@ from moldau.streams.dsl.topology import (
     TableSource,
     captured_table_of,
 )
-from moldau.streams.dsl.values.expressions import Expr, fields_of, record_key
+from moldau.streams.dsl.values.expressions import Expr, FieldExpr, OperationExpr, record_key
 from moldau.streams.dsl.values.field_types import TYPE_MARK, FieldSchema
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.streams.editing.program_graph import ProgramGraph
-from moldau.streams.origins.value_layout import has_hooks, has_named_fields, is_open, names_in_topic
+from moldau.streams.origins.value_layout import has_hooks, has_named_fields, has_plain_members, is_open, names_in_topic
 
 GROUP = "group by "  # prefix for grouping fields, because a reduce's result may use the same names
 _FUNCTION = f"{MARK}function"  # marks that a result comes from a function
@@ -61,35 +62,52 @@ class Trace:
     has_function: bool = False
 
 
-def trace(graph: ProgramGraph, end: Step, parts: Iterable[str]) -> Trace:
+class Read(NamedTuple):
+    """A part of a step's records, or the member `inner` of a field.
+
+    `is_copy` means that the traced result is this value, unchanged.
+    """
+
+    name: str
+    inner: tuple[str, ...] = ()
+    is_copy: bool = False
+
+    def through(self, earlier: Read | str) -> Read:
+        """Return what must be read from a step's input, given that the step computes this field from `earlier`."""
+        if isinstance(earlier, str):
+            return Read(earlier)
+        return Read(earlier.name, earlier.inner + self.inner, self.is_copy) if earlier.is_copy else earlier
+
+
+def trace(graph: ProgramGraph, end: Step, parts: Iterable[Read | str]) -> Trace:
     """Trace some parts of the records of the step `end`, such as fields, KEY or VALUE, back to the input topics."""
     found = Trace()
-    pending = [(end, part) for part in parts]
-    seen = set[tuple[Step, str]]()
+    pending = [(end, Read(part) if isinstance(part, str) else part) for part in parts]
+    seen = set[tuple[Step, Read]]()
     while pending:
-        step, name = place = pending.pop()
+        step, read = place = pending.pop()
         if place in seen:
             continue
         seen.add(place)
         what = step.what
         captured = captured_table_of(step)
-        if name == _FUNCTION:
+        if read.name == _FUNCTION:
             found.has_function = True
-        elif name == VALUE:
-            pending += [(step, part) for part in _all_fields(step.value)]
+        elif read.name == VALUE:
+            pending += [(step, Read(part)) for part in _all_fields(step.value)]
         elif isinstance(what, SourceNode):
-            _add_source(found, what.topic, what, step.value, name)
+            _add_source(found, what.topic, what, step.value, read)
         elif captured:
             stream = graph.plan.stream_of(step)
-            _add_source(found, stream.topic, stream, captured.value, name)
-            if name == TIMESTAMP:
-                pending += [(step, timed) for timed in timestamp_fields(captured.timestamp)]
+            _add_source(found, stream.topic, stream, captured.value, read)
+            if read.name == TIMESTAMP:
+                pending += [(step, Read(timed)) for timed in timestamp_fields(captured.timestamp)]
         else:
             inputs = graph.inputs[what.input_reader(step) if isinstance(what, OperatorNode) else step]
             joined = [what.table] if isinstance(what, JoinNode) else []
             types = [*(sent.value for sent in inputs), *(table.value for table in joined)]
-            for earlier in _input_parts(step, name, types):
-                pending += [(sent, earlier) for sent in inputs if _has(sent.value, earlier)]
+            for earlier in map(read.through, _input_parts(step, read.name, types)):
+                pending += [(sent, earlier) for sent in inputs if _has(sent.value, earlier.name)]
                 for table in joined:
                     _add_source(found, table.topic, table, table.value, earlier)
     return found
@@ -106,21 +124,23 @@ def _has(value: ValueType, name: str) -> bool:
     return name.startswith(MARK) or is_open(value) or name in list(value.schema)
 
 
-def _add_source(found: Trace, topic: str, source: SourceNode | TableSource, value: ValueType, name: str) -> None:
+def _add_source(found: Trace, topic: str, source: SourceNode | TableSource, value: ValueType, read: Read) -> None:
     """Add a part of a source's records to `found`."""
+    name = read.name
     if name == _FUNCTION or not _has(value, name):
         return
-    found.reads.update((topic, part) for part in _topic_parts(source, value, name))
+    found.reads.update((topic, part) for part in _topic_parts(source, value, read))
     if has_hooks(value) and (name == VALUE or not name.startswith(MARK)):
-        found.hook_reads.update((topic, part) for part in _topic_parts(source, value, VALUE))
+        found.hook_reads.update((topic, part) for part in _topic_parts(source, value, Read(VALUE)))
 
 
-def _topic_parts(source: SourceNode | TableSource, value: ValueType, name: str) -> Iterator[str]:
-    """Yield the parts of a topic's records from which a source decodes `name`, under all names that they may have."""
+def _topic_parts(source: SourceNode | TableSource, value: ValueType, read: Read) -> Iterator[str]:
+    """Yield the parts of a topic's records from which a source decodes `read`, under all names that they may have."""
+    name = read.name
     form = row_format(value.type)
     if name in (VALUE, TIMESTAMP):
         for inner in _all_fields(value) if name == VALUE else timestamp_fields(source.timestamp):
-            yield from _topic_parts(source, value, inner)
+            yield from _topic_parts(source, value, Read(inner))
     elif name == KEY:
         yield KEY
         yield from form.key_columns if form else ()
@@ -130,7 +150,8 @@ def _topic_parts(source: SourceNode | TableSource, value: ValueType, name: str) 
         yield name
     elif not name.startswith(MARK):
         names = names_in_topic(value, name)
-        is_nested = value.schema.get(name, FieldType.ANY).family in _NESTING_FAMILIES
+        kind = value.schema.get(name, FieldType.ANY)
+        is_nested = kind.family in _NESTING_FAMILIES
         if form is not None:
             names = [column for column, attribute in form.attributes.items() if attribute == name]
             is_nested |= isinstance(form.captured_types().get(names[0]), mi.DictType)
@@ -138,10 +159,13 @@ def _topic_parts(source: SourceNode | TableSource, value: ValueType, name: str) 
                 yield KEY
         if any(new in names for _, new, _ in source.renames):
             names += [old for old, _, _ in source.renames]
-        yield from (known + NESTED if is_nested else known for known in names)
+        if (is_nested or read.inner) and has_plain_members(kind) and not has_hooks(value):
+            yield from (".".join([known, *read.inner]) + (COPIED if read.is_copy else NESTED) for known in names)
+        else:
+            yield from (known + NESTED if is_nested else known for known in names)
 
 
-def _input_parts(step: Step, name: str, inputs: list[ValueType]) -> Iterable[str]:
+def _input_parts(step: Step, name: str, inputs: list[ValueType]) -> Iterable[Read | str]:
     """Return the parts of its input from which a step computes the part `name`."""
     what = step.what.field_origins if isinstance(step.what, OperatorNode) else step.what
     if isinstance(what, RecordMapNode) or (what is None and name != KEY):
@@ -157,9 +181,13 @@ def _input_parts(step: Step, name: str, inputs: list[ValueType]) -> Iterable[str
     if isinstance(what, EncodeNode):
         return [VALUE]
     if isinstance(what, DirectViewNode):
-        return [what.passed[name]] if name in what.passed else _OF_VALUE
+        return _copies([what.passed[name]]) if name in what.passed else _OF_VALUE
     if isinstance(what, SelectNode):
-        return _read_by(what.computed[name]) if name in what.computed else _with_parents(what.passed.get(name, name))
+        return (
+            _read_by(what.computed[name])
+            if name in what.computed
+            else _with_parents(what.passed.get(name, name), is_copy=True)
+        )
     if isinstance(what, Mapping) and name in what:
         return _aggregated(what[name])
     if isinstance(what, AggregationNode):
@@ -175,17 +203,17 @@ def _input_parts(step: Step, name: str, inputs: list[ValueType]) -> Iterable[str
         return _combined_parts(step.value.schema, name, inputs)
     known = [field for value in inputs for field in value.schema]
     if name in known or (len(inputs) == 1 and is_open(inputs[0])):
-        return [name]
+        return _copies([name])
     # No input field has this name, so look for a renamed field. A join may have added a prefix to its name. Or it may
     # have been replaced: `explode`, for example, replaces a list field with a field for one item.
     renamed = [field for field in known if name.endswith(field) or (len(inputs) == 1 and not _has(step.value, field))]
-    return renamed if renamed and not is_open(step.value) and not any(map(is_open, inputs)) else _OF_VALUE
+    return _copies(renamed) if renamed and not is_open(step.value) and not any(map(is_open, inputs)) else _OF_VALUE
 
 
-def _combined_parts(result: FieldSchema, name: str, inputs: list[ValueType]) -> Iterable[str]:
+def _combined_parts(result: FieldSchema, name: str, inputs: list[ValueType]) -> Iterable[Read | str]:
     """Return the input parts behind a field of the dicts that a join or a merge returns."""
     if name not in (OTHER_FIELDS, _ANY_FIELD):
-        return [name, name.removeprefix(result.prefix)]
+        return _copies([name, name.removeprefix(result.prefix)])
     left, *others = inputs
     listed = {*left.schema, *(result.prefix + field for value in others for field in value.schema)}
     # The result of a merge lists only the fields of its first input.
@@ -193,14 +221,14 @@ def _combined_parts(result: FieldSchema, name: str, inputs: list[ValueType]) -> 
     return [name] if keeps_names else _OF_VALUE
 
 
-def _unlisted_parts(what: SelectNode, name: str) -> Iterator[str]:
+def _unlisted_parts(what: SelectNode, name: str) -> Iterator[Read | str]:
     """Yield the input parts behind the unlisted fields of a dict that has passed a `select` or `with_columns`."""
     yield name
     if name == _ANY_FIELD:
         yield from (part for expr in what.computed.values() for part in _read_by(expr))
 
 
-def _key_parts(step: Step) -> Iterable[str]:
+def _key_parts(step: Step) -> Iterable[Read | str]:
     """Return the input parts from which a step computes its record key."""
     what = step.what
     if isinstance(what, KeyNode) and isinstance(what.key, Expr):
@@ -208,7 +236,7 @@ def _key_parts(step: Step) -> Iterable[str]:
     if isinstance(what, DirectViewNode):
         return [what.passed[field] for field in what.key_fields]
     if isinstance(what, FieldsKeyNode):
-        return [name for field in what.fields for name in _with_parents(field)]
+        return [name for field in what.fields for name in _with_parents(field, is_copy=False)]
     grouped = what.field_origins if isinstance(what, OperatorNode) else what
     if isinstance(grouped, AggregationNode):
         return [part for name in grouped.group.kinds for part in _read_by(grouped.group.by.get(name, record_key()))]
@@ -223,21 +251,37 @@ def _key_parts(step: Step) -> Iterable[str]:
     return [KEY] if keeps_key else _OF_RECORD
 
 
-def _aggregated(aggregate: Aggregate | None) -> Iterable[str]:
+def _aggregated(aggregate: Aggregate | None) -> Iterable[Read | str]:
     """Return the input parts whose values an aggregate may reveal. Ranks and counts reveal none."""
     if aggregate is None or aggregate.traits.takes is Takes.PRESENCE or aggregate.traits.algorithm in _DISTINCT_COUNTS:
         return []
-    return _OF_VALUE if aggregate.of is None else _read_by(aggregate.of)
+    return _OF_VALUE if aggregate.of is None else _used_by(aggregate.of)
 
 
-def _read_by(expr: Expr) -> Iterator[str]:
-    """Yield the parts that an expression reads."""
-    for typed in fields_of(expr):
-        name = typed.rsplit(TYPE_MARK, 1)[0]
-        yield from [name] if name.startswith(MARK) else _with_parents(name)
+def _read_by(expr: Expr) -> Iterable[Read]:
+    """Return the parts from which an expression computes its value."""
+    is_field = isinstance(expr, FieldExpr) and TYPE_MARK not in expr.name
+    return [read._replace(is_copy=is_field) for read in _used_by(expr)]
 
 
-def _with_parents(path: str) -> list[str]:
-    """Return a dotted path and all its prefixes, such as ["a", "a.b"] for "a.b"."""
-    parts = path.split(".")
-    return [".".join(parts[: depth + 1]) for depth in range(len(parts))]
+def _used_by(expr: Expr) -> Iterator[Read]:
+    """Yield the parts that an expression reads, none of them as a copy."""
+    if isinstance(expr, FieldExpr):
+        name = expr.name.rsplit(TYPE_MARK, 1)[0]
+        yield from [Read(name)] if name.startswith(MARK) else _with_parents(name, is_copy=False)
+    elif isinstance(expr, OperationExpr):
+        # A SQL expression takes whole columns, but knows which of their members it uses.
+        members = getattr(getattr(expr, "function", None), "member_paths", ())
+        for read in (read for operand in expr.of for read in _used_by(operand)):
+            paths = [path for name, path in members if name == ".".join([read.name, *read.inner])]
+            yield from (read._replace(inner=read.inner + path) for path in paths or [()])
+
+
+def _with_parents(path: str, *, is_copy: bool) -> list[Read]:
+    """Return each way to read a dotted path: "a.b" is the field "a.b", or the member "b" of the field "a"."""
+    steps = path.split(".")
+    return [Read(".".join(steps[:depth]), tuple(steps[depth:]), is_copy) for depth in range(1, len(steps) + 1)]
+
+
+def _copies(names: Iterable[str]) -> list[Read]:
+    return [Read(name, is_copy=True) for name in names]

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 from moldau.core.protocol.derivations import (
     ALL_HEADERS,
     HEADER,
     HEADERS,
     KEY,
+    LIST_ITEM,
     OTHER_FIELDS,
     VALUE,
     Derivation,
@@ -19,10 +20,18 @@ from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.sinks import EncodeNode
 from moldau.streams.dsl.stateless import RouteNode, SelectNode
 from moldau.streams.dsl.topology import SinkNode, SourceNode, Step
+from moldau.streams.dsl.values.schema import FieldType
 from moldau.streams.editing.manifest import checkpoint_topic
-from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph, state_topic, topic_read_by
-from moldau.streams.origins.field_tracing import trace
-from moldau.streams.origins.value_layout import has_hooks, has_named_fields, is_open, names_in_topic
+from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph, state_topic, topic_read_by, topics_of
+from moldau.streams.origins.field_tracing import Read, trace
+from moldau.streams.origins.value_layout import (
+    has_hooks,
+    has_named_fields,
+    has_plain_members,
+    is_open,
+    leaf_paths,
+    names_in_topic,
+)
 
 _QUOTING_HEADERS = ("__streams.errors.message", "__streams.errors.stacktrace", "__streams.errors.omitted")
 
@@ -42,7 +51,7 @@ class OutputOrigins:
         if topic not in self._derivations:
             if topic in plan.internal_topics or topic == checkpoint_topic(plan.app):
                 # State and repartitioned records have formats of their own, and may hold an input's original bytes.
-                derivations = [row for source in graph.input_topics for row in computed_from(source, topic)]
+                derivations = [row for source in _stored_inputs(graph, topic) for row in computed_from(source, topic)]
                 derivations += _of_stored_columns(graph, topic)
             elif topic in graph.sinks or topic in plan.dead_letters:
                 derivations = [*_of_output(graph, topic), *_of_dead_letters(graph, topic)]
@@ -51,6 +60,12 @@ class OutputOrigins:
                 return {row._replace(topic=topic) for row in routed}
             self._derivations[topic] = set(derivations)
         return self._derivations[topic]
+
+
+def _stored_inputs(graph: ProgramGraph, topic: str) -> Iterable[str]:
+    """Return the inputs whose records can reach an internal topic. That is all of them, unless a step owns it."""
+    owners = [step for step, stage in graph.stages.items() if topic in topics_of(stage)]
+    return set(filter(None, map(topic_read_by, graph.before(owners)))) if owners else graph.input_topics
 
 
 def _of_output(graph: ProgramGraph, topic: str) -> Iterator[Derivation]:
@@ -72,7 +87,17 @@ def _of_output(graph: ProgramGraph, topic: str) -> Iterator[Derivation]:
             yield from (Derivation(topic, OTHER_FIELDS, source, OTHER_FIELDS) for source in copied)
             names.update(_added_fields(graph.before([step])))
         for name in names:
-            yield from _traced(graph, step, [name], topic, names_in_topic(value, name))
+            yield from _of_field(graph, step, name, topic)
+
+
+def _of_field(graph: ProgramGraph, step: Step, name: str, topic: str) -> Iterator[Derivation]:
+    """Yield the derivations of an output's field. Each member of a structure has its own."""
+    kind = step.value.schema.get(name, FieldType.ANY)
+    is_plain = has_plain_members(kind)
+    for path in leaf_paths(kind) if is_plain else [()]:
+        members = [member for member in path if member != LIST_ITEM]
+        parts = [".".join([known, *members]) for known in names_in_topic(step.value, name)]
+        yield from _traced(graph, step, [Read(name, path, is_copy=is_plain)], topic, parts)
 
 
 def _encoded_step(graph: ProgramGraph, sink: Step) -> Step:
@@ -129,7 +154,9 @@ def _of_dead_letters(graph: ProgramGraph, topic: str) -> Iterator[Derivation]:
             yield from _traced(graph, step, [KEY, VALUE], topic, [KEY, VALUE])
 
 
-def _traced(graph: ProgramGraph, step: Step, traced: list[str], topic: str, parts: list[str]) -> Iterator[Derivation]:
+def _traced(
+    graph: ProgramGraph, step: Step, traced: Sequence[Read | str], topic: str, parts: list[str]
+) -> Iterator[Derivation]:
     """Yield the derivations of a topic's `parts`, which hold the `traced` parts of a step's records."""
     found = trace(graph, step, traced)
     reads = found.reads | found.hook_reads

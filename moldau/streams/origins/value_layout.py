@@ -5,8 +5,9 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import Any
 
+from moldau.core.protocol.derivations import LIST_ITEM
 from moldau.streams.columnar.row_formats import row_format
-from moldau.streams.dsl.values.schema import ValueType, value_type
+from moldau.streams.dsl.values.schema import FieldType, ValueType, value_type
 from moldau.streams.dsl.values.value_classes import is_model
 
 _WHOLE_MODEL_FLAGS = ("custom_init", "default_factory_takes_data", "is_field_serializer")
@@ -60,6 +61,30 @@ def names_in_topic(value: ValueType, name: str) -> list[str]:
     if (form := row_format(value.type)) is not None:
         names += [column for column, attribute in form.attributes.items() if attribute == name]
     return list(dict.fromkeys(names))
+
+
+def has_plain_members(kind: FieldType) -> bool:
+    """Return whether all fields inside a value of this type have their own names in a topic, and run no user's code."""
+    if kind.family in ("list", "map") and kind.item is not None:
+        return has_plain_members(kind.item)
+    if kind.family != "struct":
+        return kind.family != "other"
+    value = value_type(kind.python)
+    names = [name for name, _ in kind.fields]
+    # SQL's MAP has these two members, but a topic may have it as an object.
+    if names == ["key", "value"] or has_hooks(value) or not has_named_fields(value):
+        return False
+    has_own_names = all(name.isidentifier() and names_in_topic(value, name) == [name] for name in names)
+    return has_own_names and all(has_plain_members(member) for _, member in kind.fields)
+
+
+def leaf_paths(kind: FieldType) -> list[tuple[str, ...]]:
+    """Return the paths of the innermost members of a type with plain members. A type without members has one: ()."""
+    if kind.family == "struct" and kind.fields:
+        return [(name, *path) for name, member in kind.fields for path in leaf_paths(member)]
+    if kind.family == "list" and kind.item is not None and (paths := leaf_paths(kind.item)) != [()]:
+        return [(LIST_ITEM, *path) for path in paths]
+    return [()]
 
 
 def _classes(value: ValueType) -> list[Any]:

@@ -15,7 +15,7 @@ from moldau.client.connect_rest import ConnectorStatus
 from moldau.client.errors import NotFound
 from moldau.client.grouping import grouped
 from moldau.core.base.errors import ConfigError, MoldauError
-from moldau.core.protocol.derivations import BY_ID, MARK, NESTED, UNKNOWN_SOURCE, Derivation, copy_of
+from moldau.core.protocol.derivations import BY_ID, MARK, UNKNOWN_SOURCE, Derivation, copy_of, field_of
 from moldau.serialization.masks.inheritance import inherited_masks
 from moldau.serialization.masks.lineage.record_parts import PartKind, RecordPart
 from moldau.serialization.masks.lineage.schema_columns import SchemaColumns, schema_columns
@@ -256,7 +256,7 @@ def _columns_named(topic: str, derivations: Iterable[Derivation]) -> Iterator[st
     for row in derivations:
         for name, part in ((row.topic, row.part), (row.source, row.source_part)):
             if name == topic and not part.startswith(MARK):
-                yield part.removesuffix(NESTED)
+                yield from (field_of(part), part.partition(".")[0])
 
 
 def _suggestion(name: str, known: Iterable[str]) -> str:

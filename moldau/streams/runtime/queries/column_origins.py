@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from moldau.client.pipeline.reports import ColumnOrigin
-from moldau.core.protocol.derivations import KEY, MARK, NESTED, OTHER_FIELDS
+from moldau.core.protocol.derivations import KEY, MARK, OTHER_FIELDS, field_of
 from moldau.streams.dsl.row_metadata import TIMESTAMP
 from moldau.streams.dsl.topology import WINDOW_END, WINDOW_START, Step
 from moldau.streams.dsl.windowing import aggregation_of
@@ -31,5 +31,5 @@ def _column_origin(graph: ProgramGraph, table: Step, field: str) -> ColumnOrigin
     parts = {part for _, part in found.reads}
     if found.has_function or any(part.startswith(MARK) for part in parts - {KEY, OTHER_FIELDS}):
         return ColumnOrigin(is_unknown=True)
-    fields = sorted({part.removesuffix(NESTED) for part in parts if not part.startswith(MARK)})
-    return ColumnOrigin(fields, is_nested=any(part.endswith(NESTED) for part in parts), has_key=KEY in parts)
+    fields = sorted({field_of(part) for part in parts if not part.startswith(MARK)})
+    return ColumnOrigin(fields, is_nested=any(field_of(part) != part for part in parts), has_key=KEY in parts)

@@ -18,6 +18,7 @@ from moldau.streams.dsl.values.field_types import WIDE_INTEGER_HINT
 from moldau.streams.sql.syntax.dialect import sql_of
 from moldau.streams.sql.values.catalog import reason_of
 from moldau.streams.sql.values.conversions import arrow_type, carried, carried_column, quoted, restored, to_arrow
+from moldau.streams.sql.values.member_paths import member_paths
 from moldau.streams.sql.values.types import field_type
 
 # DuckDB's error message is fetched for at most this many rows per batch, because each row needs its own query.
@@ -116,6 +117,7 @@ class DuckDbFunction:
     ) -> None:
         """Prepare two queries. The first computes the results, and the second finds the failing rows."""
         self._connection = connection
+        self.member_paths = member_paths(value, parameters)  # for `field_tracing`
         self._kind = field_type(result)
         self._input = _Input(pa.schema({name: arrow_type(field_type(kind)) for name, kind in parameters.items()}))
         self._lock = threading.Lock()
