@@ -8,6 +8,7 @@ import weakref
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from moldau.client.admin.configs import append_to_topics
@@ -20,7 +21,7 @@ from moldau.client.net.idle_links import IdleLinks
 from moldau.client.origins.store import StoredOrigins, describe_origins
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.core.base.log_limiter import LogLimiter
-from moldau.core.protocol.derivations import Derivation, item_to_append
+from moldau.core.protocol.derivations import ANY_SOURCE, Derivation, item_to_append
 from moldau.core.protocol.messages.describe_configs import ORIGINS_CONFIG
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 
@@ -32,6 +33,8 @@ logger = logging.getLogger("moldau.client")
 REFRESH_S = 10.0
 _RETRY_S = 60.0  # the pause after a failed refresh is longer, because each failure blocks the writer for a while
 _REFRESH_TIMEOUT_S = 2.0
+_CHECK_S = 1.0  # After this time, a write first checks that the written topics still have declarations.
+_CHECKED_MAX = 200
 _REMEMBERED_MAX = 10_000
 # A writer keeps running after these errors, because a retry cannot fix them.
 _REJECTIONS = (
@@ -69,7 +72,9 @@ class OriginPublisher:
         self._denied_sources: set[str] = set()  # not asked for again, because the audit log would show each denial
         self._is_in_configs = False
         self._own_topic: OwnOriginsTopic | None = None  # set once the broker has shown that it lacks the config
+        self._declared: set[str] = set()  # the topics whose configs are known to have had a declaration
         self._due_s = 0.0
+        self._check_due_s = 0.0
         self._warnings = LogLimiter(logger)
 
     def declare(self, topics: Iterable[str]) -> None:
@@ -91,10 +96,13 @@ class OriginPublisher:
 
         A missing topic is created, if the broker would create it for the record.
         """
+        if self._is_in_configs and time.monotonic() >= self._check_due_s:
+            self._forget_lost_declarations()
         if topic in self._written:
             return
         if len(self._written) >= _REMEMBERED_MAX:
             self._written.clear()
+            self._declared.clear()
         # Even a declared topic is checked again, because its sources may have been declared since the start.
         if topic in self._publish(self._connection, [topic]) and self._auto_create(topic):
             with suppress(KafkaError):  # if the broker does not create the topic, the write fails too
@@ -114,6 +122,19 @@ class OriginPublisher:
         except MoldauError as error:
             logger.debug("%s cannot refresh the origins of its topics: %s", self._writer, error)
             self._due_s = time.monotonic() + _RETRY_S
+
+    def _forget_lost_declarations(self) -> None:
+        """Find the topics that were created again or have lost their declarations, so that they are declared anew."""
+        self._check_due_s = time.monotonic() + _CHECK_S
+        topics = list(islice(self._written & self._declared, _CHECKED_MAX))
+        try:
+            with BrokerPool(self._quick_connection) as brokers:
+                stored = describe_origins(brokers, topics) if topics else StoredOrigins()
+        except MoldauError as error:
+            logger.debug("%s cannot check the origins of its topics: %s", self._writer, error)
+            self._check_due_s = time.monotonic() + _RETRY_S
+        else:
+            self._written -= stored.missing.union(topic for topic, text in stored.texts.items() if not text)
 
     def _auto_create(self, topic: str) -> bool:
         """Ask the broker to create a topic, as a producer does. Return whether the topic may now appear."""
@@ -147,7 +168,9 @@ class OriginPublisher:
 
     def _publish_in_configs(self, connection: Connection, wanted: Mapping[str, set[Derivation]]) -> set[str]:
         """Do the work of `_publish` on a Moldau broker. If the broker lacks the config, only set `_own_topic`."""
-        sources = {row.source for topic, rows in wanted.items() for row in rows if row.source != topic}
+        sources = {
+            row.source for topic, rows in wanted.items() for row in rows if row.source not in (topic, ANY_SOURCE)
+        }
         sources -= self._denied_sources
         asked = sources.union(wanted)
         with BrokerPool(connection) as brokers:
@@ -186,6 +209,8 @@ class OriginPublisher:
         results = append_to_topics(brokers.any, ORIGINS_CONFIG, items) if items else []
         # Without this, `refresh` would repeat a rejected request forever.
         self._planned -= {result.resource_name for result in results if result.error_code in _REJECTIONS}
+        self._declared |= wanted.keys() & stored.texts.keys()
+        self._declared -= {result.resource_name for result in results if result.error_code}
         for result in results:
             raise_for_error(result.error_code, result.error_message, resource=f"topic {result.resource_name}")
 

@@ -78,10 +78,16 @@ def read_origins(connection: Connection, topics: Collection[str]) -> StoredOrigi
     with BrokerPool(connection) as brokers:
         stored = describe_origins(brokers, topics)
         if not stored.is_in_configs:
-            stores = [topic for topic in all_topics(brokers).values() if topic.name.endswith(ORIGINS_SUFFIX)]
-            stored.texts |= declarations_in(connection, [topic.name for topic in stores if "READ" in topic.may])
+            stores = readable_stores(brokers)
+            stored.texts |= declarations_in(connection, stores)
             stored.has_all_texts = bool(stores)
         return stored
+
+
+def readable_stores(brokers: BrokerPool) -> list[str]:
+    """Return the topics `WRITER-moldau-origins` that the user may read."""
+    topics = all_topics(brokers).values()
+    return [topic.name for topic in topics if topic.name.endswith(ORIGINS_SUFFIX) and "READ" in topic.may]
 
 
 def declarations_in(connection: Connection, stores: Collection[str]) -> dict[str, str]:

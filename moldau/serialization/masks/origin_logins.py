@@ -14,14 +14,14 @@ from moldau.client.admin.tenancy import other_name, own_tenant, visible_tenants
 from moldau.client.config import Connection
 from moldau.client.errors import LoginFailed
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.client.origins.store import StoredOrigins, read_origins
+from moldau.client.origins.store import StoredOrigins, declarations_in, read_origins, readable_stores
 from moldau.core.base.errors import KafkaError
-from moldau.core.protocol.derivations import Derivation
+from moldau.core.protocol.derivations import Derivation, decode_declaration
 from moldau.serialization.masks.paths import FieldPaths
 from moldau.serialization.masks.rules import MaskingRules
 from moldau.serialization.registry_client import registry_client
 
-_RECHECK_S = 15.0  # how long a rejected login, the tenants and the field names of schemas are remembered
+_RECHECK_S = 15.0  # how long an OriginLogin remembers what it has read
 _SUBJECTS_MAX = 1000
 _SINGLE_READS_MAX = 4  # after so many requests, it is cheaper to read the declarations of all topics at once
 
@@ -37,6 +37,7 @@ class OriginLogin:
         self._rejected_until_s = 0.0
         # Each of these values comes with the time until which it is valid.
         self._tenants: tuple[float, list[str] | None] = 0.0, None
+        self._older: tuple[float, dict[str, str]] = 0.0, {}
         self._synonyms: dict[str, tuple[float, Synonyms]] = {}
 
     @cached_property
@@ -54,6 +55,20 @@ class OriginLogin:
             with BrokerPool(self.connection) as brokers:
                 self._tenants = time.monotonic() + _RECHECK_S, visible_tenants(brokers)
         return self._tenants[1]
+
+    def older_declarations(self) -> Mapping[str, str]:
+        """Return what writers have declared in topics before the brokers knew the config, by full name."""
+        if time.monotonic() >= self._older[0]:
+            with BrokerPool(self.connection) as brokers:
+                stores = readable_stores(brokers)
+            texts: dict[str, str] = {}
+            for store in stores:
+                # The topic of a tenant's writer has the tenant's own names.
+                prefix = self.prefix or store.removesuffix(other_name(store, "", self.tenants))
+                for topic, text in declarations_in(self.connection, [store]).items():
+                    texts[prefix + topic] = f"{texts.get(prefix + topic, '')},{text}"
+            self._older = time.monotonic() + _RECHECK_S, texts
+        return self._older[1]
 
     def by_full_name(self, rules: MaskingRules) -> MaskingRules:
         """Return rules that take full names, and that also match a name without its tenant's prefix."""
@@ -122,7 +137,12 @@ class OriginSnapshot:
     def derivations(self, topic: str) -> Collection[Derivation]:
         """Return the derivations that a loaded topic declares."""
         prefix = self.login.prefix
-        return self.stored.derivations(topic.removeprefix(prefix), topic) if topic.startswith(prefix) else ()
+        if not topic.startswith(prefix):
+            return ()
+        derivations = self.stored.derivations(topic.removeprefix(prefix), topic)
+        if self.stored.is_in_configs and (older := self.login.older_declarations().get(topic)):
+            return derivations | decode_declaration(topic, older)
+        return derivations
 
     def _own_names(self, topics: Iterable[str]) -> list[str]:
         return [topic.removeprefix(self.login.prefix) for topic in topics if topic.startswith(self.login.prefix)]

@@ -12,6 +12,8 @@ from moldau.client.admin.configs import set_config_of_topics
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.net.sasl_mechanisms import without_login
 from moldau.client.net.user_logins import LoginTarget
+from moldau.client.origins import publisher
+from moldau.client.origins.own_topic import OwnOriginsTopic
 from moldau.client.origins.publisher import OriginPublisher
 from moldau.client.origins.store import read_origins
 from moldau.client.views.captured_tables import ColumnRename, TableDeclaration
@@ -141,3 +143,25 @@ def test_a_damaged_declaration_hides_the_records_until_it_is_deleted(site):
         for text, expected in ("damaged", DAMAGED), ("", ROW):
             set_config_of_topics(brokers.any, ORIGINS_CONFIG, {topic: text})
             assert shown(site, "red/admin", topic) == expected
+
+
+def test_a_topic_that_was_created_again_is_declared_before_the_next_record(site, monkeypatch):
+    monkeypatch.setattr(publisher, "_CHECK_S", 0)
+    topic = new_topic(site)
+    admin = site.connection("red/admin")
+    writer = OriginPublisher(admin, "job", lambda _: [Derivation(topic, "contact", "customers", "email")])
+    writer.before_write(topic)
+    Admin(admin).delete_topic(topic)
+    Admin(admin).create_replicated_topic(topic, 1, -1, {})
+    assert shown(site, "red/admin", topic) == ROW
+    writer.before_write(topic)
+    assert shown(site, "red/admin", topic) == MASKED
+
+
+def test_origins_from_before_the_upgrade_of_the_brokers_still_apply(site):
+    topic = new_topic(site, right="read")
+    OwnOriginsTopic(site.connection("red/admin"), "old").append(
+        {topic: {Derivation(topic, "contact", "customers", "email")}}
+    )
+    assert shown(site, "red/analyst", topic) == MASKED
+    assert shown(site, "root", f"red.{topic}") == MASKED
