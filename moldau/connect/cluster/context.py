@@ -13,6 +13,7 @@ from moldau.connect.cluster.config_store import ConfigStore, writer_id
 from moldau.connect.cluster.membership import Membership
 from moldau.connect.cluster.status_state import Status, StatusDetails, StatusState
 from moldau.connect.cluster.topic_log import TopicLog, ensure_topic
+from moldau.connect.runtime.origin_writer import declare_bookkeeping
 from moldau.connect.runtime.tasks import TaskState
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import ConfigError
@@ -72,6 +73,7 @@ class ClusterContext:
         ensure_topic(
             cluster, "status.storage.topic", settings.status_topic, settings.status_partitions, settings.status_replicas
         )
+        declare_bookkeeping(self.connection, settings.status_topic)
 
     @property
     def config_topic_problem(self) -> str:

@@ -7,9 +7,17 @@ from collections.abc import Callable, Collection
 
 from moldau.client.config import Connection
 from moldau.client.origins.publisher import OriginPublisher
-from moldau.core.protocol.derivations import Derivation
+from moldau.core.protocol.derivations import ANY_SOURCE, VALUE, Derivation
 
 _NOT_IN_TOPIC_NAME = re.compile(r"[^A-Za-z0-9._-]")
+
+
+def declare_bookkeeping(connection: Connection, topic: str) -> None:
+    """Declare that the values in a worker's topic may quote any record, as a snapshot's cursor or an error does.
+
+    On Apache Kafka, the workers share the topic `connect-workers-moldau-origins`. May raise MoldauError.
+    """
+    origin_publisher(connection, "workers", lambda _: [Derivation(topic, VALUE, ANY_SOURCE, VALUE)]).declare([topic])
 
 
 def origin_publisher(

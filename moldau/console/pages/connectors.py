@@ -93,6 +93,8 @@ def show_one(context: PageContext) -> Response:
     may_see = context.may(AclOperation.DESCRIBE_CONFIGS)
     if not may_see or context.masks.touches(connector_topics(connector.config)):
         connector = _without_error_messages(connector)
+        if connector.kind == "source" and context.options.masking.follows_origins:
+            offsets = []  # a snapshot's cursor has the key of a row
     return context.page(
         "connector.html",
         connector=connector,

@@ -18,7 +18,7 @@ from moldau.client.net.user_logins import LoginTarget
 from moldau.client.views.declaration import decode_declaration
 from moldau.client.views.store import read_declarations
 from moldau.core.base.errors import MoldauError
-from moldau.core.protocol.derivations import BY_ID, OUTSIDE, UNKNOWN_SOURCE, Derivation
+from moldau.core.protocol.derivations import ANY_SOURCE, BY_ID, OUTSIDE, UNKNOWN_SOURCE, Derivation
 from moldau.security.tenants.tenant import NAME_SEPARATOR
 from moldau.serialization.masks.inheritance import inherited_masks
 from moldau.serialization.masks.origin_logins import OriginLogin, OriginSnapshot
@@ -26,6 +26,7 @@ from moldau.serialization.masks.rules import ANY_HEADER, FieldMask, MaskingRules
 
 DAMAGED = "Hidden: the config moldau.origins of this topic or of a source is damaged."
 SHARED = "Hidden: the masks of another tenant's topic are unknown, because the server has no operator's login."
+_OF_ANY_TOPIC = "Hidden: these records may quote any topic, and some topics are masked."
 _MISSING = "Hidden: the broker does not know this topic yet."
 _NO_REGISTRY = "Hidden: the schema registry cannot be read."
 _LOGINS_MAX = 1000
@@ -132,8 +133,9 @@ class MaskResolver:
         name = self.full_name(topic)
         self._user.load([name])
         found = set(map(self._named, self._user.derivations(name)))
-        # On Apache Kafka, the server's login may find declarations of this topic that the user cannot read.
-        asked = {name} if self._user.stored.is_in_configs else set()
+        # The server's login may find declarations of this topic in topics that the user cannot read.
+        is_complete = self._user.stored.is_in_configs and name not in self._sources.login.older_declarations()
+        asked = {name} if is_complete else set()
         while pending := {name, *(row.source for row in found)} - asked:
             asked |= pending
             names = {source for source in pending if self._may_follow(source)}
@@ -160,7 +162,7 @@ class MaskResolver:
         unless they belong to a tenant that has shared a topic with it.
         """
         prefixes = (self._user.login.prefix, *self._sharing_prefixes)
-        return source.startswith(prefixes) and not source.startswith((BY_ID, UNKNOWN_SOURCE))
+        return source.startswith(prefixes) and not source.startswith((BY_ID, UNKNOWN_SOURCE, ANY_SOURCE))
 
     def _named(self, row: Derivation) -> Derivation:
         """Return a derivation with full names. Only an operator's login can name another tenant's topic."""
@@ -176,6 +178,8 @@ class MaskResolver:
         The rules of a source are extended to the other names that its schemas have given to a field. That is not
         needed for `root`, whose records are masked with their own schemas.
         """
+        if name == ANY_SOURCE:
+            return _hidden(_OF_ANY_TOPIC)
         if name.startswith((BY_ID, UNKNOWN_SOURCE)):
             return _hidden(SHARED if name.startswith(BY_ID) else DAMAGED)
         mask = self._rules.of(name)

@@ -41,6 +41,7 @@ from moldau.connect.runtime.acls import require_source_rights, require_topic_rig
 from moldau.connect.runtime.config import ConnectorConfig, SourceSettings
 from moldau.connect.runtime.offsets.offset_store import SourceOffsetStore, ensure_offsets_topic
 from moldau.connect.runtime.offsets.offsets_topic import offsets_topic
+from moldau.connect.runtime.origin_writer import declare_bookkeeping
 from moldau.connect.runtime.outage import RegistryOutage
 from moldau.connect.runtime.source import stored_stop
 from moldau.connect.runtime.source.cuts import CutTracker, prepare_cut_topic
@@ -287,6 +288,7 @@ class SourceTask:
         own_id = self._transactional_id if self._transactional else None
         require_source_rights(self._connection, self._config, topic, own_id)
         ensure_offsets_topic(Admin(self._connection), topic, self._worker.offsets_partitions, replicas)
+        declare_bookkeeping(self._connection, topic)
         # The connector's producer overrides win over the connection's settings.
         settings = {**self._connection.settings, **self._config.client}
         # Keep batches within the size limit, because librdkafka does not split a rejected batch.

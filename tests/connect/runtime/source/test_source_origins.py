@@ -27,6 +27,8 @@ def test_a_key_column_hides_the_key(rig: ConnectRig) -> None:
     assert rig.once(sql_source(rig, {"key.columns": "EMAIL"})).records == 1
     assert mask_of(rig.connection, "users", "email").key
     assert not mask_of(rig.connection, "users", "city").key
+    (cursors,) = mask_of(rig.connection, "connect-offsets", "email", "users").value
+    assert cursors.whole
 
 
 @pytest.mark.slow
