@@ -34,6 +34,7 @@ from moldau.client.groups.offset_reset import parse_topics, partitions_of
 from moldau.client.model import ConfigDescription, PartitionKey, TopicDescription
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode, MoldauError
+from moldau.core.protocol.messages.describe_configs import ORIGINS_CONFIG
 from moldau.core.protocol.mirrors import HIDDEN_MIRROR, MIRROR
 
 PARTITIONS = click.IntRange(1, 100_000)  # librdkafka's limit
@@ -212,6 +213,8 @@ def alter(connection: Connection, output: str, names: tuple[str, ...], **options
     if dry_run:
         message(f"the broker would change {', '.join(names)}")
         return
+    if ORIGINS_CONFIG in removing:
+        message("warning: the records have no inherited masks until their writer declares its origins again")
     rows = [
         {"topic": name, "name": key, "value": value}
         for name in names

@@ -1,10 +1,14 @@
-"""Names what the console or the SQL port exposes if its masks do not follow their data. Both do so at their start."""
+"""Names what the masks of the console or the SQL port miss. Both do so at their start.
+
+A rule may misname its topic. With older defaults, masks also miss the copies of their data.
+"""
 
 from __future__ import annotations
 
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from moldau.cli.common.masking_options import FOLLOW_ORIGINS
@@ -37,6 +41,26 @@ def start_exposure_check(
 
     for target in targets:
         threading.Thread(target=check, args=[target], name="exposures", daemon=True).start()
+
+
+def start_rule_check(rules: MaskingRules, targets: Sequence[LoginTarget]) -> None:
+    """Start a thread for each cluster that warns of the rules that misname their topics."""
+
+    def check(target: LoginTarget) -> None:
+        from moldau.serialization.masks.lineage.misnamed_rules import find_misnamed_rules
+
+        known: set[str] = set()
+        for pause_s in _PAUSES_S:
+            time.sleep(pause_s)
+            with suppress(MoldauError, OSError):  # the server reports a cluster that is down
+                connection = target.own_connection()
+                for problem in find_misnamed_rules(rules, connection) if connection else ():
+                    if problem not in known:
+                        known.add(problem)
+                        message(printable(f"warning: {problem}"))
+
+    for target in targets if rules else ():
+        threading.Thread(target=check, args=[target], name="masking rules", daemon=True).start()
 
 
 def exposure_warnings(

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 import click
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
-from moldau.cli.common.exposure_notes import start_exposure_check
+from moldau.cli.common.exposure_notes import start_exposure_check, start_rule_check
 from moldau.cli.common.masking_options import masking_options, masking_rules
 from moldau.cli.common.oidc_options import identity_provider, oidc_options, oidc_settings
 from moldau.cli.common.option_kinds import limit_option, repeated_option
@@ -162,6 +162,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
     def on_ready() -> None:
         notify_ready()
         start_exposure_check(options.masking, flags["follow_origins"], targets, options.registry)
+        start_rule_check(options.masking, targets)
 
     run(targets, host, port, options, message, on_ready)
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.exposure_notes import start_exposure_check
+from moldau.cli.common.exposure_notes import start_exposure_check, start_rule_check
 from moldau.cli.common.masking_options import masking_options, masking_rules
 from moldau.cli.common.option_kinds import choice_option, limit_option
 from moldau.cli.common.options import F, NumberRange
@@ -140,6 +140,7 @@ def serve(connection: Connection, registry: str, flags: dict[str, Any]) -> None:
             message(f"SQL is ready: postgresql://{join_address(host, listener.getsockname()[1])}/moldau")
             notify_ready()
             start_exposure_check(rules, flags["follow_origins"], [target])
+            start_rule_check(rules, [target])
             server.serve()
 
 

@@ -263,7 +263,7 @@ class AccessReport:
             return
         newest = max(runs, key=lambda run: run.last).pattern
         if unaudited := _unmatched(copies, [newest]):
-            names = (name.replace(".", "[.]") for name in sorted(unaudited))
+            names = (name.replace(".", "[.]") for name in sorted(_unmatched({self._topic, *copies}, [newest])))
             yield (
                 f"These copies of {self._topic} are not audited, so their readers are unknown: {_listed(unaudited)}. "
                 f"To audit them, set {ACCESS_TOPICS}={'|'.join([newest, *names])}"

@@ -147,6 +147,10 @@ class MaskingRules:
             {name.lower(): rule.text for rule in rules for name in rule.headers},
         )
 
+    def names(self) -> list[str]:
+        """Return the topics that the rules name without a wildcard."""
+        return sorted({name for rule in self._rules for name in rule.topics if not set("*?[").intersection(name)})
+
     def released(self, topic: str) -> frozenset[str]:
         """Return the fields of a topic that inherit no mask."""
         return frozenset(name for rule in self._matching(topic) for name in rule.released)

@@ -100,6 +100,11 @@ def test_an_incomplete_log_gets_a_warning(log, warning):
     assert warning in only.replace("1970-01-01 ", "")
 
 
+def test_the_advised_pattern_has_an_unaudited_topic_as_well_as_its_copies():
+    log = lines([*intervals(0, 8, "payments"), origins(3, "view", "orders")])
+    assert report_of(log).warnings()[-1].endswith("topics=payments|orders|view")
+
+
 def test_the_readers_of_copies_follow_the_topics_own_rows():
     log = lines(
         [
