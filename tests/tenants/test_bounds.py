@@ -19,6 +19,7 @@ from confluent_kafka import KafkaException
 from moldau.cli.records.record_writer import CliProducer, ProduceOptions
 from moldau.client.admin import tenants
 from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.table_topics import create_table_topic
 from moldau.client.config import Connection
 from moldau.client.diagnostics.tenant_limits import limit_note
 from moldau.connect.runtime.offsets.offset_store import ensure_offsets_topic
@@ -305,3 +306,12 @@ def test_only_limits_that_are_reached_are_named(tenant: Tenant, red: Connection)
 def test_a_user_who_may_not_see_the_usage_gets_the_possible_limits(tenant: Tenant) -> None:
     tenant.site.add_user(f"{tenant.name}/app")
     assert "may have reached its max.storage.bytes or" in limit_note(tenant.connection("app"), "POLICY_VIOLATION")
+
+
+def test_a_captured_tables_topic_gets_the_longest_allowed_retention(tenant: Tenant) -> None:
+    tenant.limit(BOUNDS)
+    cluster = Admin(tenant.connection())
+    create_table_topic(cluster, "shop.public.orders", 1, 1, {})
+    cluster.new_topics(["shop.public.orders"])
+    configs = {config.name: config.value for config in cluster.topic_configs("shop.public.orders")}
+    assert (configs["retention.ms"], configs["retention.bytes"]) == (WEEK_MS, BOUNDS["topic.max.retention.bytes"])

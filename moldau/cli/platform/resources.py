@@ -13,6 +13,7 @@ from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.propagation import retry_while
+from moldau.client.admin.table_topics import create_table_topic
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.declarative.applier import Applier
@@ -41,13 +42,18 @@ def wait_for_cluster(connection: Connection) -> None:
 
 
 def apply_resources(
-    connection: Connection, wanted: DeclaredState, links: Collection[str], *, new_passwords: bool = False
+    connection: Connection,
+    wanted: DeclaredState,
+    links: Collection[str],
+    *,
+    new_passwords: bool = False,
+    tables: Collection[str] = (),
 ) -> list[str]:
     """Create and update the declared resources as `moldau apply` does, and return a line for each change.
 
     Nothing is deleted. `links` names the topics that one of the platform's services writes and another reads. If such a
-    topic is missing, it is created with the broker's defaults. Raise PlanRejected or KafkaException if the changes
-    cannot be made.
+    topic is missing, it is created with the broker's defaults, or with unlimited retention if it is among `tables`.
+    Raise PlanRejected or KafkaException if the changes cannot be made.
     """
     if not wanted.items and not links:
         return []
@@ -69,7 +75,12 @@ def apply_resources(
     applier.apply(planned.changes, lambda change: done.append(f"{change.sign} {change.text}"))
     for topic in sorted(set(links) - named):
         with suppress_codes(KafkaException, *_TOLERATED):
-            if not cluster.has_topic(topic):
+            if cluster.has_topic(topic):
+                continue
+            if topic in tables:
+                create_table_topic(cluster, topic, _DEFAULT, _DEFAULT, {})
+                done.append(f"+ topic {topic} (for a captured table)")
+            else:
                 cluster.create_topic(topic, _DEFAULT, _DEFAULT, {})
                 done.append(f"+ topic {topic} (with the broker's defaults)")
     return done

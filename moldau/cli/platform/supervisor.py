@@ -289,7 +289,12 @@ class PlatformSupervisor:
         elif brokers := self.parts[PartKind.BROKER].checked.brokers:
             file.resources.limit_replicas(brokers)  # cap replication factors that were written for a larger cluster
         lines = await asyncio.to_thread(
-            resources.apply_resources, connection, file.resources, links, new_passwords=file.config.new_passwords
+            resources.apply_resources,
+            connection,
+            file.resources,
+            links,
+            new_passwords=file.config.new_passwords,
+            tables={topic for check in checks for topic in check.tables},
         )
         for line in lines:
             self.note(line)

@@ -293,6 +293,13 @@ class CaptureSource(SourceConnector):
         True,
         doc="Whether the offsets between transactions are written to `__moldau-cuts.PREFIX.NAME`, for views.",
     )
+    keeps_topic_rows = Setting(
+        "moldau.topics.keep.rows",
+        bool,
+        False,
+        doc="Whether a table's new topic gets unlimited retention, so that a later view or replica has all rows. "
+        "`topic.creation.*` and a tenant's limits take precedence.",
+    )
     creates_empty_topics = Setting(
         "moldau.empty.topics.enabled",
         bool,

@@ -165,6 +165,10 @@ class TableHistory:
         """
         return self._tables.get(topic)
 
+    def has_topic(self, topic: str) -> bool:
+        """Return whether any table's records go to this topic, ignoring routing transforms."""
+        return topic in self._tables
+
     def _of_deletes(self, table: TableId) -> Headers:
         """Return the extra headers for a table's deletes.
 

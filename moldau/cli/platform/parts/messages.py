@@ -68,6 +68,7 @@ class CheckResult(msgspec.Struct, frozen=True):
     inputs: list[str] = []
     outputs: list[str] = []
     created: list[str] = []  # the output topics that the part creates itself, with special configs
+    tables: list[str] = []  # the output topics that must keep all rows of a captured table
     sources: list[str] = []  # the names of a Connect worker's source connectors
     sinks: list[str] = []
     brokers: int = 0  # the number of brokers, or 0 if the cluster may have nodes outside this platform

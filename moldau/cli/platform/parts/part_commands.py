@@ -220,7 +220,7 @@ def _connect(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     except BadSettings as bad:
         raise _SectionProblems(*(f"connect.{key}: {why}" for key, why in bad.problems.items())) from None
     problems: list[str] = []
-    result = CheckResult(inputs=[], outputs=[], sources=[], sinks=[])
+    result = CheckResult(inputs=[], outputs=[], tables=[], sources=[], sinks=[])
     for name, settings in spec.connectors.items():
         try:
             config = validate_config(settings, worker)
@@ -233,7 +233,9 @@ def _connect(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
             result.outputs.extend(filter(None, [config.common.dead_letters]))
         else:
             result.sources.append(name)
-            result.outputs.extend(captured_topics(settings))
+            result.outputs.extend(tables := captured_topics(settings))
+            if tables and getattr(config.make_source(), "keeps_topic_rows", False):
+                result.tables.extend(tables)
             result.outputs.extend(filter(None, [config.own.get("topic")]))
     if problems:
         raise _SectionProblems(*problems)

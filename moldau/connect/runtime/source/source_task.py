@@ -414,8 +414,13 @@ class SourceTask:
             return False  # The batch's offset is not stored, so the next start reads the batch again.
         if self._declarations is not None:
             self._declarations.note(batch.records)
+        routes = self._conversion.routes(batch.records, records)
+        if isinstance(source, CaptureSource) and source.keeps_topic_rows:
+            # A transform that routes by content or by time, such as the outbox router, writes events and not a table.
+            tables = (pair for pair in routes if source.history.has_topic(pair[0]))
+            self._new_topics.ensure_tables(topic for own, topic in tables if topic == self._destinations.route(own))
         self._new_topics.ensure(_topics(records))
-        self._origins.before_write(source, self._conversion.routes(batch.records, records))
+        self._origins.before_write(source, routes)
         self._begin()
         if self._tracer is None or not records:
             self._produce(records)

@@ -165,7 +165,7 @@ class TableDeclarations:
         if not topics:
             return
         try:
-            self._new_topics.create_empty(topics)
+            self._new_topics.create_empty(topics, keeps_rows=self._source.keeps_topic_rows)
         except (KafkaException, MoldauError) as error:
             text = "%s cannot create the topics of empty tables, so SQL lacks them until a row or a restart: %s"
             self._warnings.warn(text, self._source.name, error_text(error))

@@ -2,24 +2,30 @@
 
 A topic uses the first group that matches its name, or else the group `default`. A group inherits the partition count
 and replication factor from `default`, but no topic settings. Without any `topic.creation.*` setting, topic creation is
-left to the broker.
+left to the broker. The exception is the topic of a captured table, with `moldau.topics.keep.rows`.
 """
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from functools import cached_property
+from contextlib import suppress
+from functools import cached_property, partial
 from typing import NamedTuple
 
 from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.table_topics import create_table_topic, may_expire
 from moldau.client.config import Connection
 from moldau.client.errors import suppress_codes
 from moldau.connect.settings import BadSettings, under
-from moldau.core.base.errors import ErrorCode
+from moldau.core.base.errors import ErrorCode, MoldauError
 from moldau.core.base.java_regex import compile_java
+from moldau.core.base.log_limiter import LogLimiter
+
+logger = logging.getLogger("moldau.connect")
 
 _PREFIX = "topic.creation."
 _DEFAULT = "default"
@@ -48,6 +54,7 @@ class TopicCreation:
         self._groups = parse_groups(settings)
         self._connection = connection
         self._known: set[str] = set()
+        self._warnings = LogLimiter(logger)
 
     @cached_property
     def _cluster(self) -> Admin:
@@ -62,16 +69,44 @@ class TopicCreation:
                 self._create(topic)
             self._known.add(topic)
 
-    def create_empty(self, topics: Sequence[str]) -> None:
+    def ensure_tables(self, topics: Iterable[str]) -> None:
+        """Create the missing topics of captured tables so that they keep all rows. Warn if an existing one does not.
+
+        Raise KafkaException on failure.
+        """
+        for topic in set(topics) - self._known:
+            try:
+                if self._cluster.has_topic(topic):
+                    self._warn_of_retention(topic)
+                else:
+                    self._create(topic, keeps_rows=True)
+            except KafkaException as error:
+                # The producer may have another login, with which the broker creates the topic.
+                if self._groups or error.args[0].code() != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+                    raise
+                self._warnings.warn("topic %s may lose rows, because its retention cannot be set: %s", topic, error)
+            self._known.add(topic)
+
+    def _warn_of_retention(self, topic: str) -> None:
+        with suppress(KafkaException, MoldauError):  # a source may lack permission to describe configs
+            if may_expire(self._cluster, topic):
+                self._warnings.warn(
+                    "topic %s has a limited retention, so a later view or replica will need a new snapshot. To keep "
+                    "all rows, set its retention.ms and retention.bytes to -1",
+                    topic,
+                )
+
+    def create_empty(self, topics: Sequence[str], *, keeps_rows: bool = False) -> None:
         """Create topics that have no record yet, even without `topic.creation.*`. Raise KafkaException on failure."""
         for topic in topics:
-            self._create(topic)
+            self._create(topic, keeps_rows=keeps_rows)
         self._cluster.new_topics(topics)
 
-    def _create(self, topic: str) -> None:
+    def _create(self, topic: str, *, keeps_rows: bool = False) -> None:
         group = next((group for group in self._groups if group.matches(topic)), _BROKER_DEFAULTS)
         with suppress_codes(KafkaException, ErrorCode.TOPIC_ALREADY_EXISTS):
-            self._cluster.create_topic(topic, group.partitions, group.replicas, group.configs)
+            create = partial(create_table_topic, self._cluster) if keeps_rows else self._cluster.create_topic
+            create(topic, group.partitions, group.replicas, group.configs)
 
 
 def parse_groups(settings: Mapping[str, str]) -> list[_Group]:

@@ -49,3 +49,15 @@ def test_a_source_creates_its_topic_before_it_writes(rig):
     assert task.records == 5
     (made,) = Admin(rig.connection).topics(["made"])
     assert len(made.partitions) == 4
+
+
+def test_a_tables_topic_keeps_all_rows_unless_the_user_has_chosen_otherwise(rig, caplog):
+    cluster = Admin(rig.connection)
+    cluster.create_topic("declared", 1, 1, {"retention.ms": "5000"})
+    names = ["audit.logins", "other", "wide", "declared"]
+    TopicCreation(GROUPS, rig.connection).ensure_tables(names)
+    cluster.new_topics(names)
+    configs = [{each.name: each.value for each in cluster.topic_configs(name)} for name in names]
+    assert [each["retention.ms"] for each in configs] == ["-1", "86400000", "-1", "5000"]
+    assert [each["cleanup.policy"] for each in configs] == ["compact", "delete", "delete", "delete"]
+    assert "topic declared has a limited retention" in caplog.text
