@@ -13,7 +13,7 @@ from moldau.client.consumer.position_check import NO_EPOCH
 from moldau.connect.connector import SinkConnector
 from moldau.connect.declared_views import SinkView
 from moldau.connect.origins import Origins
-from moldau.connect.records import Offsets, TopicPartition
+from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.core.base.errors import ConfigError
 
 LOST = "lost"  # stored instead of a fingerprint if the partition is known to have lost the record
@@ -69,6 +69,30 @@ class FingerprintingSink(SinkConnector, ABC):
         """
         del topic
         return False
+
+    @property
+    def keeps_replicas(self) -> bool:
+        """Whether the sink's settings allow a target that holds the current rows of a captured table."""
+        return False
+
+    def replica_for(self, record: SinkRecord) -> str | None:
+        """Return the target that keeps the current rows of a record's captured table, or None if there is none.
+
+        A target that stores each change, such as a history, is not a replica.
+        """
+        del record
+        return None
+
+    def replica_of(self, topic: str, *, is_declared: bool) -> str | None:
+        """Return the replica of a topic that has no records, or None if none is known.
+
+        `is_declared` says whether the topic declares a captured table.
+        """
+        del topic, is_declared
+        return None
+
+    def mark_incomplete(self, replica: str, partition: int, snapshot: int) -> None:
+        """Store that a replica lacks rows. `differences` reports it until a snapshot with a higher id is applied."""
 
     def rebuild(self, earliest: Offsets) -> list[str]:
         """Empty the tables of these partitions and store these offsets, in one transaction. Return the tables' names.

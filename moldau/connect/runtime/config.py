@@ -34,6 +34,7 @@ from moldau.connect.transforms.java.regex import compile_pattern
 from moldau.core.base import config_providers, defaults
 from moldau.core.base.options import HIDDEN
 from moldau.security.roles import CUT_TOPIC_PREFIX
+from moldau.serialization.changes.incomplete_topics import INCOMPLETE_TABLES, POLICIES, POLICY_DOC, REPORT
 
 # Maps Java's names of producer and consumer settings to librdkafka's.
 _RENAMED = {"max.request.size": "message.max.bytes", "fetch.max.wait.ms": "fetch.wait.max.ms"}
@@ -183,6 +184,9 @@ class SinkSettings(_CommonSettings):
         doc="Whether to write the rows that change data capture re-reads automatically. Otherwise they count as "
         "`skipped_repeated_rows`, unless the sink replaces rows by their key. The SQL sinks decide for each "
         "table.",
+    )
+    incomplete_tables = Setting(
+        INCOMPLETE_TABLES, str, REPORT, allowed=POLICIES, doc=f"For a SQL replica. {POLICY_DOC}"
     )
     revisions = Setting(
         "moldau.revisions",

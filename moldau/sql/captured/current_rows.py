@@ -6,18 +6,22 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 
 import msgspec
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from moldau.client.consumer.fingerprints import RecordIdentity
 from moldau.client.views.captured_tables import TableDeclaration
 from moldau.serialization.changes.column_values import dump_json, load_json
+from moldau.serialization.changes.coverage import Coverage
+from moldau.serialization.changes.snapshot_marks import find_mark
 from moldau.sql.captured.changes import PROBLEM, ChangeReader
 from moldau.sql.captured.columns import KEY, TableColumns
-from moldau.sql.captured.coverage import Coverage
 from moldau.sql.run import QueryRun
 from moldau.sql.topics.snapshots import TopicSnapshot
 from moldau.sql.views.new_records import new_records
+from moldau.streams.columnar.headers import unpack_headers
+from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.state.captured_rows import CapturedRows, IncompleteRow
 from moldau.streams.state.formats.captured_format import REMOVALS_KEY, ROW_PREFIX, ChangeMessage, RowChange, decode_row
 from moldau.streams.state.keyed_store import KeyedStore
@@ -77,7 +81,7 @@ class CurrentRows:
         chunks = new_records(log, self._snapshot, self._last_records, last_records) if is_online else log.read()
         for partition, records in chunks:
             run.check()
-            self.coverage.add(partition, records)
+            self._note_snapshots(partition, records)
             for key, message in self._reader.messages(run, partition, records):
                 _apply(rows, key, message)
             self._finish_step(run, rows)
@@ -96,6 +100,12 @@ class CurrentRows:
         rows = ((key.removeprefix(ROW_PREFIX), decode_row(stored).row) for key, stored in entries)
         while part := list(islice(rows, _ROWS_AT_ONCE)):
             yield self._columns.decode(part, fields)
+
+    def _note_snapshots(self, partition: int, records: RecordColumns) -> None:
+        cells, indexes = records.header_runs()
+        for cell, count in zip(cells, np.bincount(indexes, minlength=len(cells)).tolist(), strict=True):
+            if count:
+                self.coverage.add(partition, find_mark(unpack_headers(cell)), int(records.timestamps[0]), count)
 
     def _finish_step(self, run: QueryRun, rows: CapturedRows) -> None:
         """Delete the rows that a truncate or a snapshot has removed. Spill to disk, if the query may use files."""

@@ -9,6 +9,7 @@ import msgspec
 import pyarrow as pa
 
 from moldau.client.views.captured_tables import MASKED, TableDeclaration
+from moldau.serialization.changes.incomplete_topics import missing_rows
 from moldau.sql.captured.changes import PROBLEM
 from moldau.sql.captured.columns import NOTES, ROUNDED, TableColumns
 from moldau.sql.captured.current_rows import CurrentRows
@@ -86,10 +87,7 @@ class CapturedTable:
     def _check_coverage(self, rows: CurrentRows) -> None:
         """Report it if the topic may lack some of the table's rows."""
         if rows.coverage.may_lack_rows(self._log.ranges):
-            problem = (
-                f"{self._name} may lack rows, because retention has removed records from {self._table.topic}: set "
-                "that topic's retention.ms=-1, and send the connector a snapshot signal for the table"
-            )
+            problem = f"{self._name} may lack rows, because {missing_rows(self._table.topic, self._table)}"
             if self._is_strict:
                 raise QueryError(problem)
             self._run.is_incomplete = True

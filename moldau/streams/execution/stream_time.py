@@ -79,6 +79,8 @@ class EngineClock:
     commits: int = 0
     is_replay: bool = False  # true during a rebuild
     is_lagging: bool = False  # whether the program is working off a backlog, so that throughput matters most
+    # By topic of a captured table that has lost records: the id of its newest finished snapshot.
+    finished_snapshots: dict[str, int] = field(default_factory=dict)
     checks_timers: bool = True  # whether this commit also runs the stages that have no new input
     spans: ProgramSpans | None = None  # This and `causes` are None unless tracing is on.
     causes: ResultCauses | None = None

@@ -35,6 +35,7 @@ from moldau.streams.state.captured_rows import CapturedRows, IncompleteRow
 from moldau.streams.state.formats.captured_format import (
     REMOVALS_KEY,
     ROW_PREFIX,
+    EventOrigin,
     decode_columns,
     decode_message,
     decode_row,
@@ -59,6 +60,7 @@ class CapturedTable(StoredTable):
         """Set up the operator that applies database change events to a stored table."""
         super().__init__(context, ROW_PREFIX)
         self._values = EncodedRows(node.name, node.row, is_external=True)
+        self._topic = node.topic
         self._wait_ms = node.snapshot_wait_ms
         self._serde = ValueSerde(node.row, is_external=True)
         self._rows = CapturedRows(context.store, self._note_version, lambda row: self._serde.decode([row]))
@@ -139,8 +141,14 @@ class CapturedTable(StoredTable):
             try:
                 self._rows.apply(key, message, prefixes[index])
             except (Broken, IncompleteRow) as error:
-                self._context.fail(0, frame.row(index, named=True) | {VALUE: message.row}, error)
+                if not (isinstance(error, IncompleteRow) and self._is_read_again(message.origin)):
+                    self._context.fail(0, frame.row(index, named=True) | {VALUE: message.row}, error)
         self._headers = None
+
+    def _is_read_again(self, origin: EventOrigin) -> bool:
+        """Return whether a later snapshot in the topic has the row of an event, whose earlier records were deleted."""
+        snapshot = self._context.clock.finished_snapshots.get(self._topic)
+        return snapshot is not None and self._rows.awaits(snapshot, origin)
 
     def _replace(self, events: pl.DataFrame) -> pl.DataFrame:
         """Apply change events in bulk where possible, and return the events that must be applied one by one.

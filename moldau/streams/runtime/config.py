@@ -10,6 +10,7 @@ from moldau.client.config import Connection
 from moldau.core.base import defaults
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import LONG_MAX, option, parse, table
+from moldau.serialization.changes.incomplete_topics import INCOMPLETE_TABLES, POLICIES, POLICY_DOC, REPORT
 from moldau.serialization.settings import is_serializer_setting
 from moldau.streams.dsl.consistency import OUTPUT_BYTES_SETTING, STEP_OUTPUT_BYTES
 from moldau.streams.dsl.time_rules import TimeRules, with_defaults
@@ -182,6 +183,7 @@ class StreamsConfig(TimeRules):
         doc="Whether a dead letter has its record's timestamp, or the time of the failure. Retention counts from that "
         "time. With `failure`, the record's timestamp is in the header `__streams.errors.timestamp`.",
     )
+    incomplete_tables: str = option(INCOMPLETE_TABLES, REPORT, choices=POLICIES, doc=POLICY_DOC)
 
     @property
     def security(self) -> ListenerSecurity:

@@ -444,6 +444,7 @@ class GroupMembership:
                 # changelog. The results stored in it are then outdated, so discard them.
                 if has_ignored(metadata[place], log[0]):
                     self._engine.sent[log].store.delete_range(b"")
+            self._worker.incomplete.restore(place[0], metadata[place])
             start = first[place] if offset == OFFSET_INVALID else offset
             if self._engine.is_replayed(place[0]):
                 start = state[place].end

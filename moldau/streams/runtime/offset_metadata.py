@@ -6,6 +6,7 @@ TIMES are the task's stream times. These entries exist:
     #=COUNT      the topic's partition count, if the program relies on its partitioning
     @=OFFSET     the offset at which the streams started, if that was not the partition's beginning
     !=EPOCH      the leader epoch of the latest forced failover to a mirror from which the program has recovered
+    ?=ID         the topic's captured table lacks rows, until a snapshot with a higher id is applied
     >KEY=TIME    a frontier: all results before TIME are written. The suffix `i` means idle, and `e` ended
     <KEY=TIME    that frontier's `written` time, if it is known
 """
@@ -24,6 +25,7 @@ from moldau.streams.state.time_progress import UNKNOWN
 _PARTITIONS = "#"
 _START = "@"
 _FORCED = "!"
+_LOSS = "?"
 _FRONTIER = ">"
 _WRITTEN = "<"
 _IDS_PER_OFFSET = 16
@@ -54,7 +56,14 @@ class OffsetMetadataCodec:
             self._texts[topic] = f"{self._texts.get(topic, '')},{_PARTITIONS}={count}"
 
     def metadata(
-        self, topic: str, times: str, start: int = 0, frontiers: Frontiers | None = None, forced_epoch: int = 0
+        self,
+        topic: str,
+        times: str,
+        start: int = 0,
+        frontiers: Frontiers | None = None,
+        forced_epoch: int = 0,
+        *,
+        loss: int = 0,
     ) -> str:
         """Return the metadata to commit with an offset of `topic`."""
         text = f"{times};{self._texts.get(topic, '')}"
@@ -62,6 +71,8 @@ class OffsetMetadataCodec:
             text += f",{_START}={start}"
         if forced_epoch:
             text += f",{_FORCED}={forced_epoch}"
+        if loss:
+            text += f",{_LOSS}={loss}"
         for key, (time, idle, ended, written) in (frontiers or {}).items():
             text += f",{_FRONTIER}{key}={time}{'i' * idle}{'e' * ended}"
             if written != UNKNOWN:
@@ -91,6 +102,11 @@ def start_offset(metadata: str) -> int:
 def stored_forced_epoch(metadata: str) -> int:
     """Return the leader epoch of the last forced failover to a mirror, as stored in an offset's metadata, or 0."""
     return int(_parse(metadata)[1].get(_FORCED, 0))
+
+
+def stored_loss(metadata: str) -> int:
+    """Return the id that a snapshot must exceed to repair the topic's captured table, or 0 if the table is whole."""
+    return int(_parse(metadata)[1].get(_LOSS, 0))
 
 
 def stored_frontiers(metadata: str) -> Frontiers:

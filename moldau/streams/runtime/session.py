@@ -416,6 +416,7 @@ class WorkerSession:
                 if gone.offset < first and key in self._engine.repartition_partitions():
                     raise  # the next session checks whether the records were lost or were purged by a new owner
                 if gone.offset < first:
+                    self._worker.incomplete.skip(key, gone.offset, first)
                     logger.warning(
                         "%s-%d: offsets %d to %d were deleted before they were read", *key, gone.offset, first - 1
                     )
@@ -499,7 +500,8 @@ class WorkerSession:
         with self._worker.timeout.working():
             self._engine.commit(now_ms)
         self._engine.moved.update(advanced)
-        has_work = self._fed or self.writer.in_transaction or self._engine.handover.has_delivered
+        reported = self._review_tables(reached)
+        has_work = self._fed or self.writer.in_transaction or self._engine.handover.has_delivered or reported
         if not (has_work or self.group.must_renew_offsets):
             self._processed.update(advanced)
             self._engine.committed()
@@ -521,6 +523,7 @@ class WorkerSession:
         self._processed.update(advanced)
         self.committed.update(offsets)
         self._engine.moved.clear()
+        self._worker.incomplete.uncommitted.difference_update(topic for topic, _ in offsets)
         self._engine.handover.has_delivered = False
         self.written = self._written_before + Counter(self.writer.counts)
         self.fed, self.dropped = self._engine.fed.copy(), self._engine.dropped.copy()
@@ -533,6 +536,16 @@ class WorkerSession:
         if self._fed and self._is_lagging():
             self._lagging_until_s = now_s + _LAG_TAIL_S
         self._engine.clock.is_lagging = now_s < self._lagging_until_s and not self._worker.stopping.is_requested
+
+    def _review_tables(self, reached: Mapping[Partition, int]) -> bool:
+        """Return whether a captured table has lost rows or was repaired. The commit then includes its offsets."""
+        tables = self._worker.incomplete
+        if not (tables.problems or tables.uncommitted):
+            return False
+        tables.note_progress({place: reached.get(place, self._processed[place]) for place in self.group.open})
+        places = {place for place in self.group.open if place[0] in tables.uncommitted}
+        self._engine.moved.update(places)
+        return bool(places)
 
     def _report_drained(self, unfed: Collection[Partition], now_ms: int) -> None:
         """Tell the engine which partitions were read to their end. One that has an open transaction was not."""
@@ -558,7 +571,9 @@ class WorkerSession:
         """Return what is stored with a partition's committed offset."""
         times = self._engine.times(*place)
         frontiers = self._engine.frontiers(*place)
-        return self.group.ids.metadata(place[0], times, self._engine.start_offsets[place], frontiers, self.forced_epoch)
+        start = self._engine.start_offsets[place]
+        loss = self._worker.incomplete.snapshot_to_commit(place[0])
+        return self.group.ids.metadata(place[0], times, start, frontiers, self.forced_epoch, loss=loss)
 
     def _add_offsets(self, positions: list[TopicPartition]) -> None:
         """Add the offsets to the transaction. Repeat the transaction if the consumer group's generation has changed.

@@ -127,7 +127,7 @@ class ProgramStatus:
         waiting = NodeState.REBALANCING if session.has_run and problem is None else NodeState.STARTING
         # These problems concern only some views, so the program is degraded but still running.
         view_problems = [session.cuts.problem, "" if worker.engine is None else worker.engine.output_problem]
-        errors += [reported_error(text) for text in view_problems if text]
+        errors += [reported_error(text) for text in (*view_problems, *worker.incomplete.problems) if text]
         return structs.replace(
             self._described,
             steps=self._measured_steps(),

@@ -229,6 +229,7 @@ class StreamWorker(WorkerContext):
         self._close_stores()
         memory = MemoryBudget(self.options.memory_bytes, self.directory)
         clock = EngineClock(once=self.once, budget=self._budget, user_loop=self._user_loop, size_limit=size_limit)
+        clock.finished_snapshots = self.incomplete.finished_snapshots
         if self.tracer is not None:
             clock.trace_with(self.tracer, self.plan.app, self.options.traced_records)
         engine = StreamEngine(self.plan, partitions, session.writer.write, clock, ids, self.registry.formats, memory)
@@ -285,7 +286,10 @@ class StreamWorker(WorkerContext):
             try:
                 cluster = Admin(self.connection)
                 require_writable(self.connection, self.plan)
-                if not (self._await_inputs(cluster) and self.edits.prepare(cluster, self._user_loop, self.delayed)):
+                if not self._await_inputs(cluster):
+                    break
+                self.incomplete.check_start(cluster)
+                if not self.edits.prepare(cluster, self._user_loop, self.delayed):
                     break
                 self._output_partitions.check(time.monotonic())
                 session, engine = self._new_session(cluster, identity)

@@ -12,6 +12,7 @@ from moldau.client.origins.publisher import OriginPublisher
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.origins.outputs import OutputOrigins
 from moldau.streams.runtime.config import split_settings
+from moldau.streams.runtime.incomplete_tables import IncompleteTables
 from moldau.streams.runtime.registry_gate import RegistryGate
 from moldau.streams.runtime.writing.rejected_records import RejectedRecords
 from moldau.streams.runtime.writing.transaction_timeout import TransactionTimeout
@@ -57,4 +58,5 @@ class WorkerContext(ProgramContext):
         )
         self.tracer = tracer_from_environment(plan.app)
         self.refusals = RejectedRecords()
+        self.incomplete = IncompleteTables(plan, self.connection, self.options.incomplete_tables)
         self.timeout = TransactionTimeout(self.connection.settings, stages=len(plan.stages) + len(plan.direct_views))

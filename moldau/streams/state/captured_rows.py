@@ -119,6 +119,10 @@ class CapturedRows:
             return message.total is not None and not self._is_cut_off(message.origin)
         return isinstance(message, Truncate)
 
+    def awaits(self, snapshot: int, origin: EventOrigin) -> bool:
+        """Return whether an event comes before the end of a snapshot, which will then replace or remove its row."""
+        return origin.snapshot < snapshot or (origin.snapshot == snapshot and not self._is_cut_off(origin))
+
     def _is_cut_off(self, origin: EventOrigin) -> bool:
         """Return whether the event's snapshot, or a later snapshot of its connector, has been completed."""
         return any(cut.writer == origin.writer and cut.snapshot >= origin.snapshot for cut in self._removals.cutoffs)

@@ -7,10 +7,8 @@ import pytest
 
 from moldau.client.views.captured_tables import by_sql_name, decode_table
 from moldau.client.views.declaration import decode_declaration
+from moldau.serialization.changes.coverage import Coverage
 from moldau.serialization.changes.snapshot_marks import SnapshotMark, SnapshotState
-from moldau.sql.captured.coverage import Coverage
-from moldau.streams.columnar.headers import headers_column, pack_headers
-from moldau.streams.columnar.records import RecordColumns, from_lists
 from moldau.streams.sql.topics.captured_columns import CapturedColumns
 
 TOPIC = "shop.public.orders"
@@ -63,10 +61,5 @@ def test_only_a_whole_snapshot_makes_up_for_deleted_records(partitions, may_lack
     coverage = Coverage()
     for partition, marks in enumerate(partitions):
         for mark in marks:
-            records = from_lists([b"1"], [b"{}"], [50 if mark is None else 150], [7])
-            headers = headers_column([pack_headers([mark.header] if mark else [])])
-            coverage.add(
-                partition,
-                RecordColumns(records.keys, records.values, records.timestamps, records.offsets, headers=headers),
-            )
+            coverage.add(partition, mark, 50 if mark is None else 150)
     assert coverage.may_lack_rows(dict.fromkeys(range(len(partitions)), range(7, 9))) == may_lack_rows

@@ -12,7 +12,7 @@ from moldau.streams import App, StateMismatch, count
 from moldau.streams.editing.manifest import Manifest, StoredStage
 from moldau.streams.errors import KeysMoved, SourceTopicRecreated
 from moldau.streams.runtime.edits.manifest_topic import ManifestTopic
-from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec
+from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec, stored_loss
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.streams.brokers import small_broker
@@ -83,3 +83,10 @@ def test_the_partition_count_of_a_keyed_topic_is_stored_and_checked() -> None:
     assert grown.times("t", "5;") == "5"  # written by an earlier version
     with pytest.raises(KeysMoved, match="had 2 partitions and now has 3"):
         grown.times("t", "5;,#=2")
+
+
+def test_an_offset_stores_that_its_captured_table_lacks_rows() -> None:
+    stored = ";,?=1798371000000"
+    assert OffsetMetadataCodec(program().plan(), {}).metadata("in", "", loss=1798371000000) == stored
+    assert stored_loss(stored) == 1798371000000
+    assert stored_loss(";") == 0

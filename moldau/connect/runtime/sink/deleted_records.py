@@ -11,7 +11,9 @@ from typing import Any
 from confluent_kafka import Consumer, KafkaException
 from confluent_kafka import TopicPartition as KafkaPartition
 
+from moldau.client.admin.admin_client import Admin
 from moldau.connect.records import Offsets, TopicPartition
+from moldau.serialization.changes.incomplete_topics import has_missed_records
 
 logger = logging.getLogger("moldau.connect")
 
@@ -23,42 +25,66 @@ _MARKER = 1
 class DeletedRecords:
     """Detects lost records by comparing a sink's next expected offset with the log start offset."""
 
-    def __init__(self, name: str, counts: Counter[str]) -> None:
+    def __init__(self, name: str, counts: Counter[str], *, drops_records: bool) -> None:
         self._name = name
         self._counts = counts
+        self._drops_records = drops_records
         self._expected: dict[TopicPartition, int] = {}
 
     def assign(self, own_offsets: Offsets) -> None:
         """Start from the offsets that the sink has stored itself. Other partitions use the group's offsets."""
         self._expected = dict(own_offsets)
 
-    def check(self, consumer: Consumer, messages: Sequence[Any], after: Mapping[TopicPartition, int]) -> None:
-        """Warn if records were deleted before this poll. `after` holds the next offset of each polled partition."""
-        for place in after:
-            with suppress(KafkaException):  # this check only warns, so it must not fail the task
-                self._check_partition(consumer, messages, place)
-        self._expected.update(after)
+    def check_start(self, cluster: Admin, group: str, places: Sequence[TopicPartition]) -> list[TopicPartition]:
+        """Return the newly assigned partitions whose next records were deleted. A new sink has missed all of them."""
+        starts = {place: start for place, start in cluster.offsets(places, latest=False).items() if start}
+        committed = cluster.committed(group) if starts else {}
+        gaps = []
+        for place in filter(starts.__contains__, places):
+            offset = self._expected.get(place, committed.get(place, 0))
+            if self._drops_records:  # the sink's own offset ends at the last record that it got
+                offset = max(offset, committed.get(place, 0))
+            if has_missed_records(offset, starts[place]):
+                gaps.append(place)
+        return gaps
 
-    def _check_partition(self, consumer: Consumer, messages: Sequence[Any], place: TopicPartition) -> None:
-        """Count and log the records of one partition that were deleted before the sink read them."""
+    def check(
+        self, consumer: Consumer, messages: Sequence[Any], after: Mapping[TopicPartition, int]
+    ) -> list[TopicPartition]:
+        """Warn if records were deleted before this poll, and return their partitions.
+
+        `after` holds the next offset of each polled partition.
+        """
+        gaps = []
+        for place in after:
+            with suppress(KafkaException):  # a failed lookup must not fail the task
+                if self._check_partition(consumer, messages, place):
+                    gaps.append(place)
+        self._expected.update(after)
+        return gaps
+
+    def _check_partition(self, consumer: Consumer, messages: Sequence[Any], place: TopicPartition) -> bool:
+        """Count and log a partition's records that were deleted unread, and return whether there are any."""
         start, _ = consumer.get_watermark_offsets(KafkaPartition(*place), cached=True)
         if start <= _MARKER:
-            return
+            return False
         if (expected := self._expected.get(place)) is None:
             expected = consumer.committed([KafkaPartition(*place)], _TIMEOUT_S)[0].offset
         if not 0 <= expected < start - _MARKER:
-            return
+            return False
         # The consumer may have fetched some records before they were deleted. Those records are not lost.
         first = next(message.offset() for message in messages if (message.topic(), message.partition()) == place)
-        if (count := min(start, first) - expected) > _MARKER:
+        count: int = min(start, first) - expected
+        if count > _MARKER:
             self._counts["deleted_before_read"] += count
             logger.warning(
                 "%s has lost up to %d records: offsets %d to %d of %s-%d were deleted before it read them. Raise the "
-                "topic's retention. If the topic holds the changes of a captured table, send the source a snapshot "
-                "signal to bring the sink up to date",
+                "topic's retention. If the topic holds the changes of a captured table, run `moldau connector "
+                "snapshot NAME TABLE` to bring the sink up to date",
                 self._name,
                 count,
                 expected,
                 expected + count - 1,
                 *place,
             )
+        return count > _MARKER

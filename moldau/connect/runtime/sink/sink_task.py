@@ -44,6 +44,7 @@ from moldau.connect.runtime.routing import TopicRoutes
 from moldau.connect.runtime.sink.change_columns import share_headers
 from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue
 from moldau.connect.runtime.sink.deleted_records import DeletedRecords
+from moldau.connect.runtime.sink.incomplete_replicas import IncompleteReplicas
 from moldau.connect.runtime.sink.offset_check import SinkHistoryCheck
 from moldau.connect.runtime.sink.partition_messages import PartitionMessages, by_partition, last_messages
 from moldau.connect.runtime.sink.poll_size import PollSize
@@ -57,6 +58,7 @@ from moldau.connect.runtime.sink.view_watch import ViewWatch
 from moldau.connect.runtime.tasks import ClientsOutdated, ConnectorTaskFailed, TaskState, TopicHeld, WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import MoldauError
+from moldau.serialization.changes.incomplete_topics import IncompleteTable
 from moldau.serialization.copy_origin import OriginMarker
 from moldau.serialization.errors import RegistryUnavailable
 from moldau.worker.failures import record_of
@@ -149,7 +151,8 @@ class SinkTask:
         self._tls_errors = TlsErrorLog()
         self._origins = OriginMarker(self._connection)
         self._dead = DeadLetterQueue(config, self._settings, connection, task, self._origins)
-        self._deleted = DeletedRecords(config.name, task.counts)
+        drops_records = bool(self._settings.transforms) or self._settings.tolerance == "all"
+        self._deleted = DeletedRecords(config.name, task.counts, drops_records=drops_records)
         # The assigned partitions for which the sink's `open` must be retried, because the target was unavailable.
         self._unopened: list[TopicPartition] = []
         self._target = Outage(task, _ONCE_SILENCE_S)
@@ -168,6 +171,7 @@ class SinkTask:
         self._views: ViewWatch | None = None
         read_committed = self._connection.settings.get("isolation.level") != "read_uncommitted"
         self._history = SinkHistoryCheck(logged_in, group_of(config.name), task.counts, read_committed=read_committed)
+        self._incomplete = IncompleteReplicas(logged_in, self._cluster, self._settings.incomplete_tables)
         self._topic_ids = SinkTopicIds(self._cluster)
         self._remote_wait = RemoteWait(logged_in, task)
         # The topics that were assigned and have not been reported missing since. This set distinguishes a deleted topic
@@ -278,6 +282,8 @@ class SinkTask:
         """Return the topics that may have caused an error. The set is empty if pausing topics would not help."""
         if not self._sink.has_several_topics:
             return set()
+        if isinstance(error, IncompleteTable):
+            return {error.topic}
         if (record := record_of(error)) is not None:
             return {record.topic}
         return self._uncommitted_topics() if error is self._delivery.calls.error else set()
@@ -467,6 +473,7 @@ class SinkTask:
         if self._target.failures == failures:
             self._delivery.retry()
             self._prepare_views()
+            self._check_idle_replicas()
         if isinstance(self._sink, BatchingSink) and self._target.failures == failures:
             self._delivery.await_in_flight()
             try:
@@ -497,6 +504,13 @@ class SinkTask:
                 self._delivery.await_in_flight()
                 with self._delivery.calls:
                     self._sink.prepare_view(topic)
+
+    def _check_idle_replicas(self) -> None:
+        topics = self._incomplete.unexamined(self._task.held.paused)
+        if topics and isinstance(self._sink, FingerprintingSink):
+            self._delivery.await_in_flight()
+            self._incomplete.check_idle(self._sink, topics)
+            self._commit_due_s = 0.0  # the next commit puts a wrong replica into the status
 
     def _is_empty(self, topic: str) -> bool:
         """Return whether a topic has never had a record. Return False if the cluster does not respond."""
@@ -630,7 +644,7 @@ class SinkTask:
             groups = by_partition(messages)
         after = {place: group[-1].offset() + 1 for place, group in groups.items()}
         self._task.topics.update(place.topic for place in after)
-        self._deleted.check(self._consumer, messages, after)
+        self._incomplete.add(self._deleted.check(self._consumer, messages, after))
         self._remote_wait.note_activity(after)
         # Use the end offsets from the time of the assignment. With current end offsets, --once would never end if a
         # producer is faster than the sink.
@@ -640,6 +654,9 @@ class SinkTask:
         began_s = time.monotonic()
         converted = self._conversion.convert(messages, after, groups)
         if isinstance(self._sink, FingerprintingSink):
+            if self._incomplete.has_gaps(after):
+                self._delivery.await_in_flight()
+                self._incomplete.check_batch(self._sink, converted.records)
             # Advance the history only after the conversion has succeeded. If the registry is unavailable, the
             # conversion fails, and this method is later called with the same batch.
             self._history.advance({place: group[0].offset() for place, group in groups.items()}, after)
@@ -705,6 +722,8 @@ class SinkTask:
         self._assigned = set(places)
         self._ever_assigned |= self._assigned
         self._deleted.assign(stored)
+        if isinstance(self._sink, FingerprintingSink) and self._sink.keeps_replicas and places and not self._unopened:
+            self._incomplete.add(self._deleted.check_start(self._cluster, group_of(self._config.name), places))
         self._remote_wait.assign(stored)
         self._paused -= self._assigned
         # Resume explicitly, because a paused partition stays paused when it is assigned again.
@@ -760,6 +779,7 @@ class SinkTask:
         self._is_joining = True
         self._held = [message for message in self._held if _place(message) in self._assigned]
         self._delivery.forget()
+        self._incomplete.forget()
         self._put_offsets = {}
         self._alone = None
         unopened = self._unopened

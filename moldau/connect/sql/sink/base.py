@@ -35,10 +35,12 @@ from moldau.connect.sql.current_schema import CurrentSchemaSettings
 from moldau.connect.sql.database import OFFSETS_TABLE, Database, TableChanged, TableName
 from moldau.connect.sql.sink.advice import is_lock_timeout
 from moldau.connect.sql.sink.batch_writer import BatchWriter
-from moldau.connect.sql.sink.envelopes import may_be_events
+from moldau.connect.sql.sink.envelopes import EventKind, event_kind, may_be_events
 from moldau.connect.sql.sink.offsets_table import SinkOffsetsTable, has_state
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.row_changes import KAFKA_COLUMNS
+from moldau.connect.sql.sink.snapshots.appending import appends
+from moldau.connect.sql.sink.snapshots.gone_rows import is_captured
 from moldau.connect.sql.sink.snapshots.table_writers import is_copy
 from moldau.connect.sql.sink.tables import NeedsDdl, NeedsMigration, UnusableTable, format_problem
 from moldau.connect.sql.sink.unfit_values import UNFIT
@@ -373,6 +375,32 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
     def copies_captured_table(self, topic: str) -> bool:
         with self._db.transaction():
             return is_copy(self._db, self._writer.tables.name_for(self.origins.route(topic)))
+
+    @property
+    def keeps_replicas(self) -> bool:
+        return self._options.insert_mode != "insert"
+
+    def replica_for(self, record: SinkRecord) -> str | None:
+        if not is_captured(record) or event_kind(record) is EventKind.METADATA:
+            return None
+        with suppress(ValueError), self._db.transaction():  # the write rejects a record that names no table
+            name = self._writer.tables.name(record)
+            is_log = self._writer.is_log(name, [record])
+            is_history = is_log or appends(self._options, record, self.origins.event_fields, is_log=is_log)
+            return None if is_history else str(name)
+        return None
+
+    def replica_of(self, topic: str, *, is_declared: bool) -> str | None:
+        options = self._options
+        # With other keys, only a record can show whether the table has one row for each change.
+        has_source_key = options.replaces_rows and options.pk_mode == "record_key" and not self.origins.event_fields
+        if has_source_key and not self._writer.tables.by_source and (is_declared or self.copies_captured_table(topic)):
+            return str(self._writer.tables.name_for(self.origins.route(topic)))
+        return None
+
+    def mark_incomplete(self, replica: str, partition: int, snapshot: int) -> None:
+        with self._db.transaction():
+            self._writer.rows.wrong.mark(replica, "incomplete_topics", partition, snapshot)
 
     def rebuild(self, earliest: Offsets) -> list[str]:
         tables = self._writer.tables

@@ -161,7 +161,7 @@ class BatchWriter:
         """Write each group of records to its table, tracking the snapshots of captured tables."""
         for name, of_table in groups:
             if usable := self._without_lost_keys(name, of_table):
-                self.gone.write(name, usable, partial(self._write_table, name), is_log=self._is_log(name, usable))
+                self.gone.write(name, usable, partial(self._write_table, name), is_log=self.is_log(name, usable))
 
     def _without_lost_keys(self, name: TableName, records: list[SinkRecord]) -> list[SinkRecord]:
         """Drop and count the change data capture records that cannot be written because they have no key.
@@ -195,7 +195,7 @@ class BatchWriter:
             return first.key is not None
         return table.traits.is_view or bool(self.rows.primary_keys.of(table))
 
-    def _is_log(self, name: TableName, records: Sequence[SinkRecord]) -> bool:
+    def is_log(self, name: TableName, records: Sequence[SinkRecord]) -> bool:
         """Return whether the records are change events that must be stored as rows, as in an audit table."""
         first = next((record for record in records if record.value is not None), None)
         if first is None or self._kinds(name, [first]) != [EventKind.CHANGE]:

@@ -30,6 +30,8 @@ _MESSAGES = {  # The warning for each cause. The cause is also the name of a met
     "send a signal for a blocking snapshot. If this recurs, give the source a primary key.",
     "unavailable_values": "The copy of %s is wrong: it lacks a large value of a row whose key changed. Give the source "
     "REPLICA IDENTITY FULL, and send a snapshot signal.",
+    "incomplete_topics": "The copy of %s may lack rows, because retention has removed records that this sink had not "
+    "read. Set the topic's retention.ms=-1, and run `moldau connector snapshot NAME TABLE`.",
     "dropped_copies": "The copy of %s is wrong: it was dropped, and lacks its earlier rows. Send a snapshot signal, "
     "which must be blocking if the source has no key.",
 }
@@ -51,13 +53,18 @@ class WrongCopies:
     def add(self, table: TableName, cause: str, record: SinkRecord, count: int) -> None:
         """Count the changes that a table has missed, and mark it as wrong. `record` is the last missed change."""
         self._counts[cause] += count
-        self._may_exist, mark = True, find_mark(record.headers)
-        key = {"connector": self._connector, "topic": f"{_PREFIX} {cause} {table}", "partition": record.partition}
+        mark = find_mark(record.headers)
+        self.mark(table, cause, record.partition, None if mark is None else mark.id)
+
+    def mark(self, table: TableName | str, cause: str, partition: int, snapshot: int | None) -> None:
+        """Mark a table as wrong. With `snapshot`, only a snapshot with a higher id repairs it."""
+        self._may_exist = True
+        key = {"connector": self._connector, "topic": f"{_PREFIX} {cause} {table}", "partition": partition}
         if self._db.connection.scalar(sa.select(OFFSETS.c.topic).filter_by(**key)) is None:
             self._db.connection.execute(OFFSETS.insert().values(next_offset=0, **key))
             logger.warning("%s: %s", self._connector, _MESSAGES[cause] % (table,))
-        if mark is not None:
-            self._db.connection.execute(OFFSETS.update().filter_by(**key).values(next_offset=mark.id))
+        if snapshot is not None:
+            self._db.connection.execute(OFFSETS.update().filter_by(**key).values(next_offset=snapshot))
 
     def repaired(self, table: TableName, snapshot: int) -> None:
         """Record that a snapshot has repaired a target table.
