@@ -374,6 +374,7 @@ class SinkConnector(Connector, ABC):
     exact_numbers = False
     reads_log_keys = False  # whether the sink must recognize log records, even after transforms
     restores_types = False  # whether values should get the types that a capture connector has put into their headers
+    takes_truncates = False  # whether the sink gets the records that only say that a captured table is empty
     reads_history_epochs = False  # whether the worker should set `history_epochs`
     stores_offsets = False
 

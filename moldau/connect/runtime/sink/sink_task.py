@@ -229,7 +229,9 @@ class SinkTask:
             if isinstance(sink, FingerprintingSink):
                 event_fields = {name for step in chain.steps for name in step.transform.event_fields}
                 sink.origins = Origins(TopicRoutes(chain).route, self._partition_count, event_fields)
-            repeated = RepeatedRows(self._config.name, self._takes_repeated_rows, self._task.counts)
+            repeated = RepeatedRows(
+                self._config.name, self._takes_repeated_rows, self._task.counts, takes_truncates=sink.takes_truncates
+            )
             self._conversion = SinkConversion(
                 self._config, chain, takes_rows=sink.takes_rows, tolerates=sink.skips_bad_records, repeated=repeated
             )

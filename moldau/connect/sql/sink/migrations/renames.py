@@ -10,13 +10,13 @@ offsets are reset, so the record's timestamps are checked too.
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Sequence
-from functools import lru_cache
 from typing import Any, TypeVar
 
 import msgspec
 from msgspec import structs
 
 from moldau.connect.records import Schema, SinkRecord
+from moldau.connect.runtime.sink.declarations import parse_renames
 from moldau.connect.sql.sink.envelopes import row_schema
 from moldau.connect.sql.sink.migrations.migrations_table import Moment, Step
 from moldau.serialization.changes.snapshot_marks import RETYPED_SUFFIX
@@ -28,14 +28,13 @@ T = TypeVar("T")
 
 _KEY_HEADERS = ("__debezium.newkey", "__debezium.oldkey")
 _ROWS = ("before", "after")
-_CACHED_HEADERS = 1000
 
 
 def steps_in(record: SinkRecord, header: bytes) -> list[Step]:
     """Return the renames and drops in a record's header. Raise ValueError if the header is invalid."""
     topic = record.origin.topic
     seen = Moment.of(record)
-    return [Step(topic, old, new, step_id, seen) for old, new, step_id in _parsed(header)]
+    return [Step(topic, old, new, step_id, seen) for old, new, step_id in parse_renames(header)]
 
 
 def shown_steps(record: SinkRecord, steps: Sequence[Step], *, is_envelope: bool) -> Sequence[Step]:
@@ -74,19 +73,6 @@ def identity(step: Step) -> tuple[object, ...]:
 def is_retype(step: Step) -> bool:
     """Return whether a step drops a field only because its type has changed."""
     return step.id.endswith(RETYPED_SUFFIX)
-
-
-@lru_cache(_CACHED_HEADERS)
-def _parsed(header: bytes) -> list[tuple[str, str | None, str]]:
-    """Parse the renames header into (old name, new name, id) tuples. Raise ValueError if it is invalid."""
-    try:
-        steps = msgspec.json.decode(header)
-        if isinstance(steps, str):  # A header converter has encoded the JSON a second time, as a string.
-            steps = msgspec.json.decode(steps)
-        names = msgspec.convert([step[:2] for step in steps], list[tuple[str, str | None]])
-    except (msgspec.MsgspecError, TypeError, KeyError):
-        raise ValueError(f"its header {RENAMES} is not a JSON list of [old field, new field]") from None
-    return [(*names[index], str(step[2]) if len(step) > 2 else f"#{index}") for index, step in enumerate(steps)]
 
 
 class Renamer:
