@@ -371,10 +371,12 @@ class SinkConnector(Connector, ABC):
     """
 
     takes_rows = False  # whether the worker should pass batches as RowRecords when it can
+    keyed_topics: Collection[str] = ()  # the topics that need their keys, and so cannot be passed as RowRecords
     exact_numbers = False
     reads_log_keys = False  # whether the sink must recognize log records, even after transforms
     restores_types = False  # whether values should get the types that a capture connector has put into their headers
     takes_truncates = False  # whether the sink gets the records that only say that a captured table is empty
+    omits_placeholders = False  # whether the worker should remove the placeholders of unchanged large values
     reads_history_epochs = False  # whether the worker should set `history_epochs`
     stores_offsets = False
 
@@ -385,6 +387,7 @@ class SinkConnector(Connector, ABC):
     reads_one_topic = False  # whether a partition and an offset identify a record
     # Whether `moldau.revisions` is `apply`. The corrections for which `applies_revision` is false then have marks.
     handles_revisions = False
+    follows_declarations = False  # whether `moldau.declarations` is `apply`
     topic_ids: Mapping[str, str] = {}
     # The leader epochs of the current batch's records, by topic, partition and offset. Only records that were produced
     # after a restore or a promotion are listed, because only these can have the offsets of lost records.
@@ -419,6 +422,17 @@ class SinkConnector(Connector, ABC):
 
         Args:
             topic: The topic that has the rows, before any transform.
+        """
+        del topic
+        return False
+
+    def keeps_history(self, topic: str) -> bool:
+        """Return whether the sink stores every change of a captured table, and so needs its truncates too.
+
+        With `moldau.declarations=apply`, such a sink gets an event with the `op` "t" when the table becomes empty.
+
+        Args:
+            topic: The table's topic, before any transform.
         """
         del topic
         return False

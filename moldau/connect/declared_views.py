@@ -23,6 +23,7 @@ class SinkView(NamedTuple):
         json_depths: The number of list dimensions of each field whose list items are JSON, such as 1 for `JSON[]`.
         keyless_kind: The kind of the view if its record keys do not identify its rows, and otherwise None.
         key_parts: For each part of the record key, the fields that the view fills with the same value.
+        has_row_keys: Whether a record replaces the earlier record with the same record key.
     """
 
     fields: Mapping[str, str] = {}
@@ -33,6 +34,7 @@ class SinkView(NamedTuple):
     json_depths: Mapping[str, int] = {}
     keyless_kind: ViewKind | None = None
     key_parts: Sequence[Sequence[str]] = ()
+    has_row_keys: bool = False
 
 
 NO_VIEW = SinkView()

@@ -33,6 +33,7 @@ class FileSink(SinkConnector):
     form = Setting("format", str, "text", allowed=["text", "json"], doc="Values as Java prints them, or as JSON.")
 
     exact_numbers = True
+    omits_placeholders = True
     _file: BinaryIO | None = None
     _is_regular = False
 
@@ -50,6 +51,10 @@ class FileSink(SinkConnector):
                 self._file.write(b"\n")
         except OSError as error:
             raise BadSettings({"file": f"cannot write {self.path}: {error.strerror}"}) from None
+
+    def keeps_history(self, topic: str) -> bool:
+        del topic
+        return True
 
     def put(self, records: Sequence[SinkRecord]) -> None:
         lines = []

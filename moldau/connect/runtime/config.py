@@ -18,7 +18,7 @@ from moldau.client.config import from_java
 from moldau.client.connector_secrets import hide_value
 from moldau.client.declarative.items import INTERNAL_TOPICS
 from moldau.client.origins.store import ORIGINS_SUFFIX
-from moldau.connect.connector import Connector, SourceConnector, stop_unstarted
+from moldau.connect.connector import Connector, SinkConnector, SourceConnector, stop_unstarted
 from moldau.connect.converters import Converter
 from moldau.connect.patterns import DEFAULT_TIMEOUT_MS
 from moldau.connect.runtime.connector_defaults import with_defaults
@@ -197,6 +197,14 @@ class SinkSettings(_CommonSettings):
         "deletes the result. Other sinks add the fields `_revision` and `_retracted`. The defaults of 0.7 have "
         "`apply`.",
     )
+    declarations = Setting(
+        "moldau.declarations",
+        str,
+        "ignore",
+        allowed=["ignore", "apply"],
+        doc="Whether captured tables and views choose the sink's defaults. With `apply`, a new SQL sink creates their "
+        "tables, adds columns, upserts and deletes. The defaults of 0.7 have `apply`.",
+    )
 
     def topic_filter(self) -> Callable[[str], bool]:
         """Return a test of whether the sink reads a topic. Raise BadSettings if `topics.regex` is invalid."""
@@ -252,7 +260,10 @@ class ConnectorConfig:
 
     def make(self) -> Connector:
         """Create a new instance of the connector."""
-        return self.kind(self.name, self.own)
+        connector = self.kind(self.name, self.own)
+        if isinstance(connector, SinkConnector) and isinstance(self.common, SinkSettings):
+            connector.follows_declarations = self.common.declarations == "apply"
+        return connector
 
     def make_source(self) -> SourceConnector:
         assert issubclass(self.kind, SourceConnector)

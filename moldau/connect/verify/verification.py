@@ -92,7 +92,6 @@ class Verification:
         self._capture = capture
         self._writer = writer
         self._configs = (source, sink)
-        self._options = writer._sink_options()
         self._limits = limits
         self._selected = Patterns(limits.tables)
         self._progress = progress
@@ -110,6 +109,7 @@ class Verification:
             self._source = self._resources.enter_context(closing(open_source(self._capture)))
             self._target = open_target(self._writer)
             self._resources.callback(self._target.database.close)
+            self._options = self._writer.options_for_copies(self._target.database)
             self._route = Route(*self._configs, self._options, TargetTables(self._target.database, self._options))
             checks = self._plan()
             self._estimated_rows = sum(feed.table.reader.estimated_rows for c in checks for feed in c.copy.feeds)

@@ -135,6 +135,7 @@ class WebSink(TracedSink, ConnectionSettings, BatchingSink, ABC):
     )
 
     exact_numbers = True
+    omits_placeholders = True
     # Some of these statuses are nonstandard. 420 is a rate limit, and proxies use 444, 460 and 499 for a closed
     # connection.
     retryable: ClassVar[frozenset[int]] = frozenset({408, 420, 423, 425, 429, 444, 460, 499, *range(500, 600)})

@@ -159,6 +159,10 @@ class HttpSink(UrlSink):
         endpoint, limits = super().connect()
         return endpoint, limits if self.as_array else Limits(1, limits.bytes)
 
+    def keeps_history(self, topic: str) -> bool:
+        del topic
+        return "key" not in self._variables
+
     def encode(self, record: SinkRecord, part: int) -> tuple[bytes, str] | None:
         del part
         if self.leaves_out(record):

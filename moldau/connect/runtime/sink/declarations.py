@@ -72,7 +72,7 @@ def declaration_of(record: SinkRecord, views: Mapping[str, SinkView] | None = No
     header = dict(record.headers).get(RENAMES_HEADER)
     return Declaration(
         is_captured=True,
-        key=tuple(record.key) if isinstance(record.key, dict) else (),
+        key=captured_key(record),
         fields={} if schema is None else schema.fields,
         renames=parse_renames(header) if header else (),
     )
@@ -81,6 +81,11 @@ def declaration_of(record: SinkRecord, views: Mapping[str, SinkView] | None = No
 def is_captured(record: SinkRecord) -> bool:
     """Return whether a record comes from a captured table, even if a transform has removed its envelope."""
     return _is_event(record) or any(name in _CAPTURE_HEADERS for name, _ in record.headers)
+
+
+def captured_key(record: SinkRecord) -> tuple[str, ...]:
+    """Return the key columns of a captured record, or () if it has no key or its key was left as text."""
+    return tuple(record.key) if isinstance(record.key, dict) else ()
 
 
 def is_truncate(record: SinkRecord) -> bool:

@@ -22,11 +22,16 @@ class RepeatedRows:
     """Finds and counts the repeated rows that a sink must skip, during one run of a task.
 
     `is_taken(topic)` returns whether the sink accepts that topic's repeated rows. Repeated rows without a key are
-    always skipped. Records with the `CARRIER` header are skipped unless `takes_truncates` is true.
+    always skipped. Records with the `CARRIER` header are skipped unless `takes_truncates(topic)` is true.
     """
 
     def __init__(
-        self, connector: str, is_taken: Callable[[str], bool], counts: Counter[str], *, takes_truncates: bool = False
+        self,
+        connector: str,
+        is_taken: Callable[[str], bool],
+        counts: Counter[str],
+        *,
+        takes_truncates: Callable[[str], bool] = lambda _topic: False,
     ) -> None:
         self._takes_truncates = takes_truncates
         self._connector = connector
@@ -42,8 +47,10 @@ class RepeatedRows:
         skipped = {}
         for index, of_message in enumerate(headers) if any(headers) else ():
             for header in of_message:
-                if header[0] == REPEATED_HEADER and not (self._takes_truncates and header == CARRIER):
+                if header[0] == REPEATED_HEADER:
                     topic = messages[index].topic() or ""
+                    if header == CARRIER and self._takes_truncates(topic):
+                        continue
                     if header == CARRIER or messages[index].key() is None or not self._is_taken(topic):
                         skipped[index] = topic if header == REPEATED_TABLE else ""
         return skipped

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import repeat
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from confluent_kafka import Message
@@ -22,6 +22,7 @@ from moldau.connect.log_records import PARSED_HEADER, has_log_fields
 from moldau.connect.records import Offsets, RowRecords, Schema, SinkRecord
 from moldau.connect.revision_marks import RevisionMarks
 from moldau.connect.runtime.config import ConnectorConfig
+from moldau.connect.runtime.sink.captured_rows import PlaceholderFilter, may_be_captured, shows_truncate, truncate_event
 from moldau.connect.runtime.sink.change_columns import RunFinder
 from moldau.connect.runtime.sink.dead_letter_queue import Failure, FailureStage
 from moldau.connect.runtime.sink.event_readers.choice import ReaderChoice
@@ -38,6 +39,7 @@ from moldau.serialization.wire_format import schema_topics
 if TYPE_CHECKING:
     from moldau.connect.columnar.json_columns import JsonColumns
 
+_TOPIC = attrgetter("topic")
 _COLUMN_RECORDS_MIN = 200  # With fewer records per partition, the fixed cost of columns outweighs their gain.
 
 
@@ -83,6 +85,9 @@ class SinkConversion:
     ) -> None:
         """Set up the conversion, including the restoring of types if the sink reads the types header."""
         self.views: Mapping[str, SinkView] = {}  # by topic
+        self.keyed_topics: Collection[str] = ()  # the topics that the sink does not take as rows
+        self.is_history: Callable[[str], bool] = lambda _topic: False  # whether a topic's truncates become events
+        self.placeholders: PlaceholderFilter | None = None
         self.marks: RevisionMarks | None = None  # set if the sink handles the revisions of stream programs
         self._config = config
         self._chain = chain
@@ -178,9 +183,16 @@ class SinkConversion:
             records = in_bulk or self._decoded(messages, headers)
         except ConversionFailed:  # retry record by record
             records, places = self._decoded_one_by_one(messages, failures)
+        truncates: set[int] = set()  # the indexes of the messages that have become truncate events
+        if isinstance(records, list) and any(headers) and any(map(self.is_history, set(map(_TOPIC, records)))):
+            truncates = self._replace_truncates(records, places)
         if self._chain:
             records, places = self._transformed(records, places, failures)
-        elif not failures:
+        if self._chain and truncates:
+            records, places = _without_lost_truncates(records, places, truncates, failures)
+        if self.placeholders is not None:
+            records = self.placeholders.filtered(records)
+        if not (self._chain or failures):
             return SinkBatch(records, messages)
         if failures and not self._tolerates:
             first = min(failures)
@@ -189,6 +201,17 @@ class SinkConversion:
             failures = {first: failures[first]}
         failed = [(messages[place], failures[place]) for place in sorted(failures)]
         return SinkBatch(records, [messages[place] for place in places], failed)
+
+    def _replace_truncates(self, records: list[SinkRecord], places: Sequence[int]) -> set[int]:
+        """Replace the truncates of histories with events, in place. Return the indexes of their messages."""
+        replaced = set()
+        for index, record in enumerate(records) if may_be_captured(records) else ():
+            if record.headers and (event := truncate_event(record)) is not None and self.is_history(record.topic):
+                records[index] = event
+                replaced.add(places[index])
+                if self._plain:
+                    self._plain[id(event)] = event
+        return replaced
 
     def _transformed(
         self, given: Sequence[SinkRecord], places: Sequence[int], failures: dict[int, Failure]
@@ -250,6 +273,8 @@ class SinkConversion:
         """Decode the messages as rows, or return None if that fast path does not apply. May raise ConversionFailed."""
         topics = {place.topic for place in after}
         if not self._takes_rows or len(topics) != 1 or self.views.get(min(topics), NO_VIEW).json_depths:
+            return None
+        if min(topics) in self.keyed_topics:
             return None
         if has_retraction(headers) or (self._types is not None and needs_restoring(headers)):
             return None
@@ -361,6 +386,16 @@ class SinkConversion:
         if self._late_types is not None:
             self._plain[id(typed)] = record
         return typed
+
+
+def _without_lost_truncates(
+    records: Sequence[SinkRecord], places: Sequence[int], truncates: set[int], failures: dict[int, Failure]
+) -> tuple[list[SinkRecord], list[int]]:
+    """Drop the truncate events that the transforms have made unrecognizable, and forget those that they rejected."""
+    for place in truncates:
+        failures.pop(place, None)
+    kept = [index for index, place in enumerate(places) if place not in truncates or shows_truncate(records[index])]
+    return [records[index] for index in kept], [places[index] for index in kept]
 
 
 def _column(decoder: JsonColumns, messages: Sequence[Any], span: slice) -> PartitionColumn | None:

@@ -41,6 +41,7 @@ from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, Sin
 from moldau.connect.runtime.mirrored_topics import require_not_mirrored
 from moldau.connect.runtime.outage import Outage, RegistryOutage
 from moldau.connect.runtime.routing import TopicRoutes
+from moldau.connect.runtime.sink.captured_rows import PlaceholderFilter
 from moldau.connect.runtime.sink.change_columns import share_headers
 from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue
 from moldau.connect.runtime.sink.deleted_records import DeletedRecords
@@ -230,11 +231,17 @@ class SinkTask:
                 event_fields = {name for step in chain.steps for name in step.transform.event_fields}
                 sink.origins = Origins(TopicRoutes(chain).route, self._partition_count, event_fields)
             repeated = RepeatedRows(
-                self._config.name, self._takes_repeated_rows, self._task.counts, takes_truncates=sink.takes_truncates
+                self._config.name, self._takes_repeated_rows, self._task.counts, takes_truncates=self._takes_truncates
             )
             self._conversion = SinkConversion(
                 self._config, chain, takes_rows=sink.takes_rows, tolerates=sink.skips_bad_records, repeated=repeated
             )
+            self._conversion.keyed_topics = sink.keyed_topics
+            self._conversion.is_history = self._is_history
+            if sink.omits_placeholders:
+                self._conversion.placeholders = PlaceholderFilter(
+                    self._config.name, self._task.counts, in_envelopes=sink.follows_declarations
+                )
             if sink.handles_revisions:
                 self._conversion.marks = RevisionMarks(sink.applies_revision)
             if isinstance(sink, ColumnarSink):
@@ -669,6 +676,13 @@ class SinkTask:
 
     def _takes_repeated_rows(self, topic: str) -> bool:
         return self._settings.writes_repeated_rows or self._sink.takes_repeated_rows(topic)
+
+    def _is_history(self, topic: str) -> bool:
+        sink = self._sink
+        return sink.follows_declarations and not self._settings.writes_repeated_rows and sink.keeps_history(topic)
+
+    def _takes_truncates(self, topic: str) -> bool:
+        return self._sink.takes_truncates or self._is_history(topic)
 
     def _commit(self, *, draining: bool) -> bool:
         """Flush the sink and commit the offsets that it returns. Return False if the target is unavailable."""

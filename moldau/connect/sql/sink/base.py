@@ -11,7 +11,7 @@ import logging
 import threading
 from abc import abstractmethod
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -21,14 +21,14 @@ from typing import TypeVar
 import sqlalchemy as sa
 
 from moldau.connect.batching import TargetUnavailable, TopicUnavailable
-from moldau.connect.change_runs import ChangeRecords
+from moldau.connect.change_runs import ChangeRecords, parts_of
 from moldau.connect.connector import BadRecords
-from moldau.connect.declared_views import SinkView
+from moldau.connect.declared_views import NO_VIEW, SinkView
 from moldau.connect.fingerprinting import FingerprintingSink, LastRecord
 from moldau.connect.log_records import OmissionWarnings
 from moldau.connect.records import Offsets, RowRecords, SinkRecord, TopicPartition
 from moldau.connect.retries import RetryPolicy
-from moldau.connect.revision_marks import MARK_SCHEMAS, SKIPPED_REVISIONS
+from moldau.connect.revision_marks import MARK_SCHEMAS, SKIPPED_REVISIONS, RevisionMarks
 from moldau.connect.settings import Setting
 from moldau.connect.sql.address import Address
 from moldau.connect.sql.current_schema import CurrentSchemaSettings
@@ -43,6 +43,14 @@ from moldau.connect.sql.sink.snapshots.appending import appends
 from moldau.connect.sql.sink.snapshots.gone_rows import is_captured
 from moldau.connect.sql.sink.snapshots.table_writers import is_copy
 from moldau.connect.sql.sink.tables import NeedsDdl, NeedsMigration, UnusableTable, format_problem
+from moldau.connect.sql.sink.topic_modes import (
+    Mode,
+    TopicModes,
+    began_with_declarations,
+    keyed_mode,
+    note_start,
+    options_for,
+)
 from moldau.connect.sql.sink.unfit_values import UNFIT
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.log_limiter import LogLimiter
@@ -69,6 +77,10 @@ _WARNINGS = {
     "skipped_retractions": (
         "skips retractions, so its table may keep outdated results of a stream program. To delete them, give each "
         "result its own record key (include window_start for windows), upsert by key, and set delete.enabled=true"
+    ),
+    "omitted_unchanged_values": (
+        "appends rows that lack a large value, because an update did not send the unchanged value. To get it in every "
+        "row, give the source table REPLICA IDENTITY FULL"
     ),
     "appended_updates": (
         "adds a row for each update of a table without a key. To replace rows instead, give the source table a "
@@ -175,7 +187,7 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
 
     def __init__(self, name: str, settings: Mapping[str, str]) -> None:
         self.interrupted = threading.Event()
-        self._has_delete_setting = "delete.enabled" in settings
+        self._given_settings = frozenset(settings)
         super().__init__(name, settings)
 
     @property
@@ -187,7 +199,20 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
     def takes_runs(self) -> bool:
         """Whether the settings allow writing change events from columns. For internal use."""
         options = self._sink_options()
+        if self.follows_declarations:
+            options = options_for(keyed_mode(options), options)
         return options.pk_mode == "record_key" and options.envelopes != "store" and not options.replaces_nulls
+
+    def options_for_copies(self, database: Database) -> SinkOptions:
+        """Return the options with which the sink writes captured tables. The sink need not be started."""
+        options = self._sink_options()
+        follows = self.follows_declarations and began_with_declarations(database, self.name)
+        return options_for(keyed_mode(options), options) if follows else options
+
+    def _given_options(self, **names: str) -> set[str]:
+        """Return the options that the user has set. `names` has the settings whose names differ between the sinks."""
+        names |= {"insert_mode": "insert.mode", "deletes": "delete.enabled", "truncates": "truncate.enabled"}
+        return {option for option, name in names.items() if name in self._given_settings}
 
     @abstractmethod
     def _sink_options(self) -> SinkOptions:
@@ -233,8 +258,9 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
         views: dict[str, SinkView] = {}
         self.views = None if self.reads_types_header is False else views
         options = replace(
-            self._with_revisions(self._sink_options()),
+            self._sink_options(),
             views=views,
+            omits_in_events=self.follows_declarations,
             replica_mode=self.replica_mode,
             reads_json_strings_header=self.reads_types_header is not False,
             skips_bad_records=self.skips_bad_records,
@@ -251,12 +277,24 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
         # Without a primary key or settings that change fields, each record value can be written directly as a row.
         self.takes_rows = options.pk_mode == "none" and not is_changed
         self._offsets = SinkOffsetsTable(self._database, self.name)
-        options = self._options = replace(options, reads_one_topic=self.reads_one_topic, is_new=self._offsets.is_new())
+        options = replace(options, reads_one_topic=self.reads_one_topic, is_new=self._offsets.is_new())
+        self._options = self._with_revisions(options)
         may_round = self.rounding == "allow" or (self.rounding == "auto" and self._offsets.rounds())
+        follows = self.follows_declarations and note_start(self._database, self.name)
+        self._modes = TopicModes(self._database, options, self.name) if follows else None
         if self.offsets_decide_schema:
             # This row outlasts a reset of the offsets, so that the reset does not move the sink to another schema.
             self._offsets.note_age(is_new=options.is_new)
-        self._writer = BatchWriter(self._database, options, self.name, may_round=may_round)
+        self._writers = {
+            mode: BatchWriter(
+                self._db, self._with_revisions(options_for(mode, options)), self.name, may_round=may_round
+            )
+            for mode in (Mode if follows else [Mode.PLAIN])
+        }
+        self._writer = self._writers[Mode.PLAIN]  # the writer that was used last, which explains an error
+        self._batch_writers: dict[str, BatchWriter] = {}  # the writers of the current batch, by topic
+        self._keyed_topics: set[str] = set()
+        self.keyed_topics = self._keyed_topics
         self._warnings = dict(_WARNINGS)
         remedy = "let the sink's user alter the table" if options.evolves else f"set {options.names.evolves}"
         self._omissions = OmissionWarnings(f"add the column, or {remedy}")
@@ -280,14 +318,58 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
         if not self.handles_revisions:
             return options
         if options.replaces_rows:
-            return replace(options, applies_retractions=not self._has_delete_setting)
+            return replace(options, applies_retractions="deletes" not in options.given)
         if is_listed := options.is_written:
             options = replace(options, is_written=lambda topic, field: field in MARK_SCHEMAS or is_listed(topic, field))
         return replace(options, marks_revisions=True)
 
     def applies_revision(self, record: SinkRecord) -> bool:
-        del record
-        return self._options.replaces_rows
+        return self.options_of(record.origin.topic).replaces_rows
+
+    def keeps_history(self, topic: str) -> bool:
+        del topic
+        if self._modes is None or keyed_mode(self._options) is Mode.COPY:
+            return False
+        options = self._writers[Mode.DECLARED].options
+        return options.appends_records and options.evolves and not options.truncates
+
+    def options_of(self, topic: str) -> SinkOptions:
+        """Return the options for a topic. Those of a captured table are known once its first batch has arrived."""
+        return self._writers[self._modes.of_view(topic) if self._modes else Mode.PLAIN].options
+
+    def _replacing(self, topics: set[str]) -> set[str]:
+        """Return those topics of views whose records replace rows."""
+        return {
+            topic
+            for topic in topics
+            if self._options.views.get(topic, NO_VIEW).has_row_keys and self.options_of(topic).replaces_rows
+        }
+
+    def _writer_for(self, topic: str, records: Iterable[SinkRecord] = ()) -> BatchWriter:
+        """Return a topic's writer. Call this outside a transaction."""
+        mode = self._modes.choose(topic, records) if self._modes else Mode.PLAIN
+        if mode is Mode.COPY:
+            self._keyed_topics.add(topic)
+        return self._writers[mode]
+
+    def _by_writer(self, records: Sequence[SinkRecord]) -> list[tuple[BatchWriter, Sequence[SinkRecord]]]:
+        """Split records of the current batch by their writers, each in a form that its writer can use."""
+        writers = list(dict.fromkeys(self._batch_writers.values()))
+        by_key = writers[0].options.pk_mode == "record_key"
+        if isinstance(records, ChangeRecords):
+            records.hints.without_runs.update(
+                topic for topic, writer in self._batch_writers.items() if writer.options.pk_mode != "record_key"
+            )
+        if len(writers) == 1 and not isinstance(records, RowRecords if by_key else ChangeRecords):
+            return [(writers[0], records)]
+        parts: dict[BatchWriter, list[SinkRecord]] = {writer: [] for writer in writers}
+        for record in records:
+            parts[self._batch_writers[record.original_topic or record.topic]].append(record)
+        return list(parts.items())
+
+    def _forget_tables(self) -> None:
+        for writer in self._writers.values():
+            writer.tables.forget()
 
     def interrupt(self) -> None:
         self.interrupted.set()
@@ -306,7 +388,8 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
         """Take over the assigned partitions, and return their offsets from the target database."""
         self._limit_lock_waits(is_retry=False)
-        self._writer.gone.open(partitions, self.origins)
+        for writer in self._writers.values():
+            writer.gone.open(partitions, self.origins)
         return self._offsets.open(partitions, self.topic_ids, self._check_restart)
 
     def prepare_view(self, topic: str) -> None:
@@ -319,9 +402,10 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
             with self._db.transaction():
                 self._writer.rows.create_for(self._options.views[topic])
 
-        self._writer.tables.begin_batch()
         try:
-            if self._options.creates:
+            self._writer = self._writer_for(topic)
+            self._writer.tables.begin_batch()
+            if self._writer.options.creates:
                 self._with_ddl(create)
         except (UnusableTable, ValueError, sa.exc.DBAPIError, self._db.driver_error) as error:
             # Do not raise, because that would stop the other topics too. The sink tries again at the view's first
@@ -417,7 +501,9 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
 
     def differences(self) -> str:
         """Describe the known differences between the target tables and their sources."""
-        return " ".join(filter(None, [self._writer.rows.wrong.describe(), *self._writer.revisions.problems.values()]))
+        writers = self._writers.values()
+        problems = [text for writer in writers for text in writer.revisions.problems.values()]
+        return " ".join(filter(None, dict.fromkeys([*(writer.rows.wrong.describe() for writer in writers), *problems])))
 
     def mark_lost(self, offsets: Offsets) -> None:
         self._offsets.mark_lost(offsets)
@@ -427,7 +513,8 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
 
     def close(self, partitions: Sequence[TopicPartition]) -> None:
         self._offsets.close(partitions)
-        self._writer.gone.warn_of_unfinished()
+        for writer in self._writers.values():
+            writer.gone.warn_of_unfinished()
 
     def put(self, records: Sequence[SinkRecord]) -> None:
         self.begin_put(records)()
@@ -439,9 +526,18 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
         self._offsets.require_current(records)
         after = _after(records)
         self._limit_lock_waits(is_retry=any(place.topic in self.suspect_topics for place in after))
-        self._writer.tables.begin_batch()
-        if not isinstance(records, RowRecords) or may_be_events(records.rows.fields):
-            self._writer.gone.prepare(records)
+        topics = {place.topic for place in after}
+        expected = self._replacing(topics)
+        self._batch_writers = {topic: self._writer_for(topic, _samples(records, topic)) for topic in sorted(topics)}
+        # The worker has not marked a view's first corrections if it expected the view to be copied.
+        if self._modes and self.handles_revisions and expected != self._replacing(topics):
+            records = RevisionMarks(self.applies_revision).marked(records)
+        self._parts = self._by_writer(records)
+        for writer, part in self._parts:
+            self._writer = writer
+            writer.tables.begin_batch()
+            if not isinstance(part, RowRecords) or may_be_events(part.rows.fields):
+                writer.gone.prepare(part)
         retries = RetryPolicy(self._options.retry_backoff_ms, self._options.retry_backoff_ms, self._options.retries)
 
         def write_again() -> None:
@@ -514,7 +610,7 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
                 transaction.enter_context(self._db.transaction())
                 # Update the offsets first. If the task has lost its partitions, it then fails before it writes any row.
                 self._offsets.move(after, self.last_records)
-                self._write(records)
+                self._write(self._parts)
                 return transaction.pop_all()
 
         with self._as_bad_records(records):
@@ -528,9 +624,17 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
             return
         with self._as_bad_records(records):
             unfinished.close()
-        self._warn_of_new_tables(records)
+        for writer, part in self._parts:
+            self._writer = writer
+            self._warn_of_new_tables(part)
         self._offsets.known.update(after)
         self._rejections = 0
+        for writer, _ in self._parts:
+            self._writer = writer
+            self._report_batch()
+
+    def _report_batch(self) -> None:
+        """Update the metrics and log the warnings for the committed records of the current writer."""
         self._writer.gone.committed()
         for name, count in (self._writer.counts + self._writer.gone.counts).items():
             self.counts[name] += count
@@ -595,10 +699,12 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
                     table,
                 )
 
-    def _write(self, records: Sequence[SinkRecord]) -> None:
-        """Write the records. Raise data errors as the driver's own errors, without SQLAlchemy's wrapper."""
+    def _write(self, parts: Iterable[tuple[BatchWriter, Sequence[SinkRecord]]]) -> None:
+        """Write each writer's records. Raise data errors as the driver's own errors, without SQLAlchemy's wrapper."""
         try:
-            self._writer.write(records)
+            for writer, records in parts:
+                self._writer = writer
+                writer.write(records)
         except sa.exc.DBAPIError as error:
             if isinstance(error.orig, self._db.data_errors):
                 raise error.orig from None
@@ -610,7 +716,7 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
         try:
             yield
         except BaseException as error:
-            self._writer.tables.forget()
+            self._forget_tables()
             if not isinstance(error, self._db.data_errors) and not isinstance(_of_driver(error), self._db.data_errors):
                 raise
             unfit = self._writer.rows.logs.unfit
@@ -659,23 +765,22 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
         """
         reasons: dict[int, str] = {}
         left = list(reversed(parts))
-        tables = self._writer.tables
         with ExitStack() as stack, suppress(_TrialEnded), self._db.transaction():
-            stack.callback(tables.forget)
+            stack.callback(self._forget_tables)
             self._offsets.hold(_after(records))
             while left:
                 part = left.pop()
                 try:
                     with self._db.savepoint():
-                        self._write(records[part.start : part.stop])
+                        self._write(self._by_writer(records[part.start : part.stop]))
                         self._db.finish()
                 except self._db.data_errors as error:
                     if getattr(error, "sqlstate", None) == _SEQUENCE_EXHAUSTED:
                         advice = "give the column and its sequence a wider type. No record was skipped"
                         raise UnusableTable(f"{self._reason(error)}: {advice}") from None
                     # The rollback has undone a schema change, so the cached table descriptions are stale.
-                    if tables.has_altered:
-                        tables.forget()
+                    if any(writer.tables.has_altered for writer in self._writers.values()):
+                        self._forget_tables()
                     if len(part) == 1 and self._writer.rows.logs.unfit.pack(records[part.start], error):
                         left.append(part)
                     elif len(part) == 1:
@@ -700,6 +805,15 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
 def _of_driver(error: BaseException) -> BaseException:
     """Return the driver's original error if SQLAlchemy has wrapped it, as it does for a failed COMMIT."""
     return error.orig or error if isinstance(error, sa.exc.DBAPIError) else error
+
+
+def _samples(records: Sequence[SinkRecord], topic: str) -> Iterator[SinkRecord]:
+    """Yield the records that show what kind of topic this is, without decoding those that are stored in bulk."""
+    if isinstance(records, RowRecords):
+        yield records[0]
+        return
+    for part, _ in parts_of(records):
+        yield from (record for record in part if record.origin.topic == topic)
 
 
 def _after(records: Sequence[SinkRecord]) -> Offsets:

@@ -23,6 +23,8 @@ from msgspec import structs
 from moldau.connect.change_runs import SOURCE_NAMES, ChangeRecords, ChangeRun, parts_of
 from moldau.connect.records import RowRecords, SinkRecord
 from moldau.connect.revision_marks import SKIPPED_REVISIONS
+from moldau.connect.runtime.sink import declarations
+from moldau.connect.runtime.sink.captured_rows import may_be_captured, without_fields
 from moldau.connect.sql.database import Database, TableName
 from moldau.connect.sql.sink.audit_rows import is_audit_row
 from moldau.connect.sql.sink.envelopes import (
@@ -58,7 +60,7 @@ class BatchWriter:
     def __init__(self, database: Database, options: SinkOptions, connector: str, *, may_round: bool) -> None:
         self.tables = TargetTables(database, options)
         self.counts: Counter[str] = Counter()  # the counters of the last call of `write`
-        self._options = options
+        self.options = self._options = options
         self._warnings = LogLimiter(logger)
         self._placeholder = Placeholder(options.placeholder)
         wrong = WrongCopies(database, connector, self.counts)
@@ -291,8 +293,12 @@ class BatchWriter:
             count = len(records)
             records = [record for record in records if record.value is not None]
             self.counts["skipped_deletes"] += count - len(records)
+        if options.skips_tombstones:  # A captured tombstone only repeats the delete event before it.
+            records = [record for record in records if record.value is not None or not declarations.is_captured(record)]
         if options.insert_mode != "insert":
             records = list(map(self._without_placeholders, records))
+        if may_be_captured(records) and (options.insert_mode == "insert" or options.omits_in_events):
+            records = list(map(self._without_unavailable, records))
         if options.marks_revisions and has_correction(map(attrgetter("headers"), records)):
             self._write_marked(name, records)
         elif has_retraction(map(attrgetter("headers"), records)):
@@ -345,6 +351,15 @@ class BatchWriter:
         if (is_row or self._placeholder.text in value.values()) and (unchanged := self._placeholder.fields(value)):
             return structs.replace(record, value=_without(value, unchanged))
         return record
+
+    def _without_unavailable(self, record: SinkRecord) -> SinkRecord:
+        """Remove the placeholders from a captured row that is appended, or from a change event that is stored whole."""
+        if not (fields := declarations.unavailable_fields(record, self._placeholder)):
+            return record
+        if event_kind(record) is not None and not self._options.omits_in_events:
+            return record
+        self.counts["omitted_unchanged_values"] += len(fields)
+        return without_fields(record, fields)
 
     def _write_events(self, name: TableName, events: _Events) -> None:
         """Apply change events to a table in order, as writes, deletes and truncates.

@@ -164,4 +164,5 @@ class SqlSink(JdbcSettings, BaseSqlSink):
             field_types=dict.fromkeys(self.timestamp_fields, INSTANTS[self.timestamp_unit]),
             replaces_nulls=self.replaces_nulls,
             hides_values=self.hides_values,
+            given=self._given_options(pk_mode="pk.mode", creates="auto.create", evolves="auto.evolve"),
         )

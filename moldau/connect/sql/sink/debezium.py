@@ -179,6 +179,9 @@ class DebeziumSqlSink(BaseSqlSink):
             topic_dot="_",
             quotes=self.quotes,
             zone=parse_zone(self._zone or self._former_zone or "UTC"),
+            given=self._given_options(
+                pk_mode="primary.key.mode", creates="schema.evolution", evolves="schema.evolution"
+            ),
         )
 
 

@@ -19,7 +19,7 @@ Rows whose topic begins with `moldau:` hold other state. No real topic can have 
 - `moldau:new` is 1 if the sink had no offsets at its start, and otherwise 0. It distinguishes a new sink from an
   upgraded sink. It is stored only when it is first needed: for change events, for the checks in `own_columns`, or
   to mark the schema that `current_schema` has chosen.
-- The modules `table_writers` and `wrong_copies` add further rows.
+- The modules `table_writers`, `topic_modes` and `wrong_copies` add further rows.
 """
 
 from __future__ import annotations
@@ -49,6 +49,7 @@ TOPIC_WRITER = "moldau:topic "
 WRITERS = (TOPIC_WRITER, "moldau:server ", "moldau:table ")
 # A row with this prefix records whether a target table already had data when the sink first wrote to it.
 OLDER_ROWS = "moldau:rows "
+DECLARED = "moldau:declared"  # the prefix of the rows of `topic_modes`, which are kept like those of writers
 _IS_NEW = TopicPartition("moldau:new", 0)
 # Use a binary collation, because MySQL's default collations would treat the topics Orders and orders as equal.
 _TEXT = sa.String(250).with_variant(mysql.VARCHAR(250, charset="utf8mb4", collation="utf8mb4_bin"), "mysql", "mariadb")
@@ -65,7 +66,7 @@ OFFSETS = sa.Table(
     mysql_engine="InnoDB",
     mariadb_engine="InnoDB",
 )
-_IS_WRITER = sa.or_(*map(OFFSETS.c.topic.startswith, (*WRITERS, OLDER_ROWS)))
+_IS_WRITER = sa.or_(*map(OFFSETS.c.topic.startswith, (*WRITERS, OLDER_ROWS, DECLARED)))
 _MOVE = (  # This statement is built only once, because building it takes longer than running it.
     OFFSETS.update()
     .where(

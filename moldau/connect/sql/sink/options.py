@@ -71,6 +71,9 @@ class SinkOptions:
     hides_values: bool = False  # whether errors must not show the values of records
     marks_revisions: bool = False  # whether the corrections of a stream program have marks, and are appended as rows
     applies_retractions: bool = False  # whether a retraction deletes its row even if `deletes` is false
+    omits_in_events: bool = False  # whether placeholders are removed from change events that are stored whole
+    skips_tombstones: bool = False  # whether a history ignores tombstones instead of rejecting them
+    given: Collection[str] = ()  # the options that a setting has chosen, among those that `topic_modes` may change
     views: Mapping[str, SinkView] = field(default_factory=dict)  # by topic; the worker updates it between batches
 
     @property
@@ -78,6 +81,11 @@ class SinkOptions:
         """Whether a record replaces the row with its key, even if its other fields or its offset differ."""
         has_key = self.pk_mode == "record_key" or (self.pk_mode == "record_value" and bool(self.pk_fields))
         return has_key and self.insert_mode != "insert"
+
+    @property
+    def appends_records(self) -> bool:
+        """Whether each record adds a row, even if it has no key."""
+        return self.pk_mode in ("none", "kafka") and self.insert_mode != "update"
 
     @property
     def deletes_retracted(self) -> bool:

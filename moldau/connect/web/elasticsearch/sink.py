@@ -67,6 +67,9 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
         appends = self.is_stream or self.generates_ids or "${timestamp}" in self.name_format
         return not (appends or self.ignores_keys or topic in self.keyless_topics)
 
+    def keeps_history(self, topic: str) -> bool:
+        return self.ignores_keys is not False and not self.takes_repeated_rows(topic)
+
     def applies_revision(self, record: SinkRecord) -> bool:
         """Return whether a correction reaches the document of its result, because both have the key as their id."""
         return self.takes_repeated_rows(record.topic) and self._documents.is_keyed(record)

@@ -106,6 +106,16 @@ def test_each_format_arrives_with_the_declared_types(copy, postgresql, registry,
     assert postgresql.sql(f'SELECT * FROM "{form}"') == [tuple(VALUES.values())]
 
 
+def test_views_need_no_settings_with_the_new_defaults(copy, target):
+    assert copy(target, "daily,unsold,one,best,appended", {"defaults": "0.7"}) is None
+    assert target.sql("SELECT id FROM best ORDER BY id") == [(8,), (9,)]
+    assert target.sql("SELECT id FROM appended ORDER BY id") == [(7,), (8,), (9,)]
+    assert target.sql("SELECT id FROM one") == [(3,)]
+    target.sql("INSERT INTO unsold SELECT * FROM daily")
+    with pytest.raises(Exception, match=r"(?i)unique|duplicate"):
+        target.sql("INSERT INTO unsold SELECT * FROM daily")
+
+
 def test_a_table_with_inferred_columns_keeps_its_keys(copy, sqlite):
     sqlite.sql("CREATE TABLE times (sold text, price text, n bigint, PRIMARY KEY (sold, price))")
     sqlite.sql("INSERT INTO times VALUES ('2026-03-01T10:00:00Z', '1.1', 0)")

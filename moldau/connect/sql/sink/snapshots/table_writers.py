@@ -103,9 +103,9 @@ class TableWriters:
         Each registration is committed in its own transaction.
         """
         number = _number(self._db, copy.table)
-        topic_text = _text(TOPIC_WRITER, copy.topic)
+        topic_text = shortened(TOPIC_WRITER, copy.topic)
         names = (pair for source in sources for pair in zip(WRITERS[1:], source, strict=True))
-        texts = {_text(kind, name) for kind, name in names if name is not None}
+        texts = {shortened(kind, name) for kind, name in names if name is not None}
         for text in (topic_text, *sorted(texts)):
             if (number, text) in self._registered:
                 continue
@@ -166,7 +166,9 @@ class TableWriters:
             others = select.where(columns.connector != self._connector).distinct()
             rows = {(connector, text) for connector, text in self._db.connection.execute(others)}
             for connector, topic in sorted(rows):
-                if not (topic.startswith(("moldau:", _HEARTBEATS)) or (connector, _text(TOPIC_WRITER, topic)) in rows):
+                if not (
+                    topic.startswith(("moldau:", _HEARTBEATS)) or (connector, shortened(TOPIC_WRITER, topic)) in rows
+                ):
                     return f"the connector {connector} may have written to the table"
         return None
 
@@ -176,7 +178,7 @@ class TableWriters:
         The lock lasts until the transaction ends.
         """
         number = _number(self._db, copy.table)
-        text = _text(TOPIC_WRITER, copy.topic)
+        text = shortened(TOPIC_WRITER, copy.topic)
         select = sa.select(OFFSETS.c.next_offset).where(self._row(number, text)).with_for_update(read=is_shared)
         if (tracking := self._db.connection.scalar(select)) is None:  # The row was deleted by hand, so insert it again.
             self._insert(number, text)
@@ -187,7 +189,7 @@ class TableWriters:
 
         This locks the state's row exclusively.
         """
-        row = self._row(_number(self._db, copy.table), _text(TOPIC_WRITER, copy.topic))
+        row = self._row(_number(self._db, copy.table), shortened(TOPIC_WRITER, copy.topic))
         self._db.connection.execute(OFFSETS.update().where(row).values(next_offset=int(tracking)))
 
     def sharing(self, copy: Copy, may_write: Callable[[str], bool]) -> str | None:
@@ -215,7 +217,7 @@ class TableWriters:
                 )
         texts = {text for text, _ in rows}
         for topic in sorted(texts - {copy.topic}):
-            is_known = topic.startswith(("moldau:", _HEARTBEATS)) or _text(TOPIC_WRITER, topic) in texts
+            is_known = topic.startswith(("moldau:", _HEARTBEATS)) or shortened(TOPIC_WRITER, topic) in texts
             if not is_known and may_write(topic):
                 return (
                     f"the table may also have rows of the topic {topic}. If that topic was only renamed, stop the "
@@ -233,7 +235,7 @@ class TableWriters:
         self._db.connection.execute(OFFSETS.insert().values(row))
 
 
-def _text(kind: str, name: object) -> str:
+def shortened(kind: str, name: object) -> str:
     """Return the prefix `kind` followed by the name. A long name is truncated and gets a checksum."""
     text = str(name)
     return kind + (text if len(text) <= _NAME_MAX else f"{text[:_NAME_MAX]}#{zlib.crc32(text.encode()):08x}")
