@@ -282,6 +282,7 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
         may_round = self.rounding == "allow" or (self.rounding == "auto" and self._offsets.rounds())
         follows = self.follows_declarations and note_start(self._database, self.name)
         self._modes = TopicModes(self._database, options, self.name) if follows else None
+        self._copies_by_default = follows and keyed_mode(options) is Mode.COPY
         if self.offsets_decide_schema:
             # This row outlasts a reset of the offsets, so that the reset does not move the sink to another schema.
             self._offsets.note_age(is_new=options.is_new)
@@ -328,7 +329,7 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
 
     def keeps_history(self, topic: str) -> bool:
         del topic
-        if self._modes is None or keyed_mode(self._options) is Mode.COPY:
+        if self._modes is None or self._copies_by_default:
             return False
         options = self._writers[Mode.DECLARED].options
         return options.appends_records and options.evolves and not options.truncates
@@ -462,20 +463,23 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
 
     @property
     def keeps_replicas(self) -> bool:
-        return self._options.insert_mode != "insert"
+        return self._copies_by_default or self._options.insert_mode != "insert"
 
     def replica_for(self, record: SinkRecord) -> str | None:
         if not is_captured(record) or event_kind(record) is EventKind.METADATA:
             return None
+        writer = self._writer_for(record.origin.topic, [record])
         with suppress(ValueError), self._db.transaction():  # the write rejects a record that names no table
-            name = self._writer.tables.name(record)
-            is_log = self._writer.is_log(name, [record])
-            is_history = is_log or appends(self._options, record, self.origins.event_fields, is_log=is_log)
+            name = writer.tables.name(record)
+            is_log = writer.is_log(name, [record])
+            is_history = is_log or appends(writer.options, record, self.origins.event_fields, is_log=is_log)
             return None if is_history else str(name)
         return None
 
     def replica_of(self, topic: str, *, is_declared: bool) -> str | None:
         options = self._options
+        if self._modes and self._copies_by_default and self._modes.will_copy(topic, self.origins.route(topic)):
+            options = self._writers[Mode.COPY].options
         # With other keys, only a record can show whether the table has one row for each change.
         has_source_key = options.replaces_rows and options.pk_mode == "record_key" and not self.origins.event_fields
         if has_source_key and not self._writer.tables.by_source and (is_declared or self.copies_captured_table(topic)):

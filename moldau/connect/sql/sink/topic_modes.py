@@ -79,6 +79,10 @@ def note_start(database: Database, connector: str) -> bool:
     return follows
 
 
+def _marker(topic: str) -> str:
+    return shortened(f"{DECLARED} ", topic)
+
+
 def _store(database: Database, connector: str, name: str) -> None:
     if name not in _stored(database, connector):
         row = {"connector": connector, "topic": name, "partition": 0, "next_offset": 0}
@@ -118,7 +122,7 @@ class TopicModes:
             return self.known[topic]
         sample = max(map(with_carrier_source, records), key=_evidence, default=None)
         self._tables.forget()
-        marker = shortened(f"{DECLARED} ", topic)
+        marker = _marker(topic)
         is_certain = sample is None or _evidence(sample) > 0
         if marker in _stored(self._db, self._connector) and keyed_mode(self._options) is Mode.COPY:
             mode, is_certain = Mode.COPY, True
@@ -129,6 +133,14 @@ class TopicModes:
         if is_certain:
             self.known[topic] = mode
         return mode
+
+    def will_copy(self, topic: str, routed_topic: str) -> bool:
+        """Return whether a captured topic without records is copied already, or would get a new table."""
+        self._tables.forget()
+        if _marker(topic) in _stored(self._db, self._connector):
+            return True
+        with self._db.transaction():
+            return self._target(routed_topic, None) is None
 
     def _first_mode(self, topic: str, sample: SinkRecord | None) -> Mode:
         """Return the mode for a topic that is not copied yet."""

@@ -37,6 +37,16 @@ def test_children_that_only_the_copy_has_hold_its_rows(pair: Pair) -> None:
     assert pair.differences() == [("missing", 2)]
 
 
+def test_a_sink_without_settings_is_compared_by_the_declared_key(pair: Pair) -> None:
+    for side in (pair.source, pair.target):
+        side("CREATE TABLE t (id int PRIMARY KEY, a text); INSERT INTO t VALUES (1, 'x'), (2, 'y')")
+    pair.target("UPDATE t SET a = 'z' WHERE id = 2")
+    for setting in ("insert.mode", "primary.key.mode", "pk.mode", "delete.enabled"):
+        pair.sink.pop(setting, None)
+    pair.sink["defaults"] = "0.7"
+    assert pair.differences() == [("different", 2, "a")]
+
+
 def test_a_source_column_named_deleted_is_an_ordinary_column(pair: Pair) -> None:
     for side in (pair.source, pair.target):
         side("CREATE TABLE t (id int PRIMARY KEY, __deleted text); INSERT INTO t VALUES (1, 'true'), (2, 'false')")

@@ -116,6 +116,16 @@ def test_own_table_is_a_copy_only_if_it_has_the_declared_key(sqlite, key, expect
     assert [a for (a,) in sqlite.sql("SELECT a FROM t")] == expected
 
 
+def test_only_a_copy_counts_as_a_replica_that_needs_all_rows(sqlite):
+    sqlite.sql("CREATE TABLE history (id int)")
+    with Sink(sqlite).task() as sink:
+        assert sink.keeps_replicas
+        assert [sink.replica_of(topic, is_declared=True) for topic in ("t", "history")] == ["t", None]
+        assert [sink.replica_for(change({"id": 1}, topic=topic)) for topic in ("t", "history")] == ["t", None]
+    with Sink(sqlite, {"insert.mode": "insert"}).task() as sink:
+        assert not sink.keeps_replicas
+
+
 def test_table_without_a_key_is_copied_by_its_old_values(sqlite):
     events = [change({"a": a}, key=[], op=op) for a, op in (("x", "c"), ("y", "c"), ("x", "d"))]
     sink = Sink(sqlite)
