@@ -235,7 +235,8 @@ class TableEvents:
         mark = structs.replace(mark, carrier=True)
         if self.key_fields and self._tombstones and self._connector.destinations.passes_tombstones(self.topic):
             record = structs.replace(record, value=None, value_schema=None)
-            mark = structs.replace(mark, source=tuple((name, source[name]) for name in _ORIGIN if source.get(name)))
+            origin = tuple((name, source[name]) for name in _ORIGIN if source.get(name))
+            mark = structs.replace(mark, source=origin, time_ms=source.get("ts_ms"))
         others = (header for header in record.headers if header[0] != SNAPSHOT_HEADER)
         return [structs.replace(record, headers=(*others, CARRIER, mark.header))]
 

@@ -79,6 +79,7 @@ class SnapshotMark(msgspec.Struct, frozen=True, omit_defaults=True):
     deletes: Deletes = Deletes.BOTH
     source: tuple[tuple[str, str], ...] = ()  # the fields of a change event's `source` that name the table
     moved: bool = False  # The topic has gained partitions, so a row's earlier records may be in a different partition.
+    time_ms: int | None = None  # a carrier's `source.ts_ms`, which a tombstone has no other place for
 
     @property
     def is_counted(self) -> bool:

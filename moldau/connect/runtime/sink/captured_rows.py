@@ -41,7 +41,7 @@ def truncate_event(record: SinkRecord) -> SinkRecord | None:
         return None
     mark = find_mark(record.headers)
     source = record.value["source"] if names_connector(record.value) else dict(mark.source if mark else ())
-    source = {"ts_ms": record.timestamp, **source}
+    source = {"ts_ms": mark and mark.time_ms, **source}
     value = {"before": {}, "after": None, "source": source, "op": "t", "ts_ms": record.timestamp}
     headers = [header for header in record.headers if not header[0].startswith("moldau.")]
     return SinkRecord(record.topic, record.partition, record.offset, None, value, record.timestamp, headers)

@@ -54,7 +54,7 @@ def test_envelope_keeps_its_format_unless_the_setting_is_on(in_envelopes, after)
 @pytest.fixture(scope="module")
 def run(tmp_path_factory):
     """Yield a function that runs a sink. The table `t` is truncated once, and `many` fills the fast path."""
-    mark = SnapshotMark(5, "t", SnapshotState.READ, carrier=True, source=tuple(SOURCE.items()))
+    mark = SnapshotMark(5, "t", SnapshotState.READ, carrier=True, source=tuple(SOURCE.items()), time_ms=77)
     truncate = Sent(None, '{"id": 0}', headers=dict([CAPTURED, CARRIER, mark.header]))
     later = sent("c", 2, "b")
     later = later._replace(headers=dict([CAPTURED, SnapshotMark(5, "t", SnapshotState.READ).header]))
@@ -79,7 +79,7 @@ def test_file_gets_truncates_only_with_the_new_defaults(run, tmp_path):
         run("FileStreamSink", {"file": str(path), "format": "json"} | settings)
         return list(map(json.loads, path.read_text().splitlines()))
 
-    assert [line["op"] for line in lines({})] == ["c", "u", "t", "c"]
+    assert [(line["op"], line["source"].get("ts_ms")) for line in lines({})][1:3] == [("u", None), ("t", 77)]
     assert [line["op"] for line in lines({"defaults": "0.6"})] == ["c", "u", "c"]
     assert lines(UNWRAP) == [{"id": 1, "text": "a"}, {"id": 1}, {"id": 2, "text": "b"}]
 
