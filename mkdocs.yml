@@ -93,6 +93,7 @@ nav:
           - connect/elasticsearch.md
           - connect/s3.md
           - connect/iceberg.md
+          - connect/lake-tables.md
           - connect/http-sinks.md
       - Every connector:
           - connect/revisions.md

@@ -20,9 +20,9 @@ import pyarrow as pa
 from moldau.connect.columnar.values import Mixed, plain_json
 from moldau.connect.converters.inference import TYPE_OF_CLASS
 
-_COLUMNS_MAX = 1000  # The maximum number of columns in a file. It is exceeded only if a single record has more fields.
+COLUMNS_MAX = 1000  # The maximum number of columns in a file. It is exceeded only if a single record has more fields.
 DEPTH_MAX = 20
-_EXACT_IN_DOUBLE = 1 << 53
+EXACT_IN_DOUBLE = 1 << 53
 
 SCALARS = {
     "null": pa.null(),
@@ -86,7 +86,7 @@ def _of_class(kind: type, values: Sequence[Any], depth: int) -> ColumnType:
         largest = max(max(values), -min(values) - 1)
         if largest >> 63:
             return _alone(DIGITS, values) if any(value.bit_length() < 64 for value in values) else DIGITS
-        return ColumnType("int" if largest < _EXACT_IN_DOUBLE else "long")
+        return ColumnType("int" if largest < EXACT_IN_DOUBLE else "long")
     if kind in (Decimal, msgspec.Raw):
         if all(map(is_double, values)):
             return ColumnType("double")
@@ -102,7 +102,7 @@ def _of_class(kind: type, values: Sequence[Any], depth: int) -> ColumnType:
     if kind is not dict:
         return nested("list", {"item": inferred(list(chain.from_iterable(values)), depth + 1)})
     names = dict.fromkeys(chain.from_iterable(values))
-    if set(map(type, names)) - {str} or (len(names) > _COLUMNS_MAX and (depth or len(values) > 1)):
+    if set(map(type, names)) - {str} or (len(names) > COLUMNS_MAX and (depth or len(values) > 1)):
         raise Mixed
     "".join(names).encode()
     if (repeats := case_repeats(names)) and repeats > max(map(case_repeats, values)):
@@ -156,7 +156,7 @@ def joined(first: ColumnType, second: ColumnType) -> ColumnType:
     if case_repeats(fields) > max(case_repeats(first.fields), case_repeats(second.fields)):
         raise Mixed
     merged = nested(first.name, fields)
-    if merged.columns > max(_COLUMNS_MAX, first.columns):
+    if merged.columns > max(COLUMNS_MAX, first.columns):
         raise Mixed
     return merged
 
@@ -172,7 +172,7 @@ def updated(known: ColumnType, new: ColumnType) -> ColumnType:
         return new
     fields = known.fields | {name: updated(known.fields.get(name, NULL), kind) for name, kind in new.fields.items()}
     merged = nested(new.name, fields)
-    return merged if merged.columns <= _COLUMNS_MAX else new
+    return merged if merged.columns <= COLUMNS_MAX else new
 
 
 def without_nulls(kind: ColumnType, known: ColumnType) -> ColumnType:

@@ -13,7 +13,8 @@ from pyiceberg import types
 from pyiceberg.schema import Schema as TableSchema
 from pyiceberg.schema import index_by_name
 
-from moldau.connect.columnar.column_types import DEPTH_MAX, is_double
+from moldau.connect.columnar.column_types import DEPTH_MAX, EXACT_IN_DOUBLE, is_double
+from moldau.connect.columnar.lake_types import LOCAL_TIMESTAMP
 from moldau.connect.records import Schema
 from moldau.connect.transforms.data import parsed
 
@@ -22,7 +23,6 @@ Path = tuple[str, ...]
 # Numbers always get 64 bits, so that a wider type at the source needs no change of the table.
 _BY_SCHEMA: dict[str, types.IcebergType] = {
     **dict.fromkeys(("int8", "int16", "int32", "int64"), types.LongType()),
-    **dict.fromkeys(("float32", "float64"), types.DoubleType()),
     "boolean": types.BooleanType(),
     "bytes": types.BinaryType(),
     "timestamp": types.TimestamptzType(),
@@ -52,6 +52,7 @@ class NewColumns:
         self._names = {name.lower() for name in index_by_name(table)}
         self._reserved: set[str] = set()
         self._declared: Mapping[str, str] = {}
+        self._whole: Collection[str] | None = None
         self._times = times
         self._columns_max = columns_max
         self._ids = count(1)
@@ -63,6 +64,10 @@ class NewColumns:
     def declare(self, type_names: Mapping[str, str]) -> None:
         """Give the columns with these names the types that the user has chosen."""
         self._declared = type_names
+
+    def prefer_doubles(self, whole: Collection[str]) -> None:
+        """Use doubles for declared floats, and for undeclared integers that they hold exactly, except in `whole`."""
+        self._whole = whole
 
     def search(self, kind: types.IcebergType, values: Sequence[Any], schema: Schema | None, path: Path = ()) -> None:
         """Find the fields of the values that the existing type `kind` lacks."""
@@ -96,7 +101,21 @@ class NewColumns:
             return None
         if ".".join(path) in self._times and isinstance(kind, types.LongType | types.StringType):
             kind = types.TimestamptzType()
+        elif schema is None and isinstance(kind, types.LongType) and self._may_have_fractions(path, values):
+            kind = types.DoubleType()
         return types.NestedField(next(self._ids), path[-1], kind)
+
+    def _scalar_type(self, schema: Schema) -> types.IcebergType:
+        if schema.type in ("float", "double") and self._whole is not None:  # Version 0.6 has stored these as text.
+            return types.DoubleType()
+        if schema.name == LOCAL_TIMESTAMP:
+            return types.TimestampType()
+        return _BY_SCHEMA.get(schema.type, types.StringType())
+
+    def _may_have_fractions(self, path: Path, values: Sequence[Any]) -> bool:
+        if self._whole is None or ".".join(path) in self._whole:
+            return False
+        return all(abs(value) < EXACT_IN_DOUBLE for value in map(parsed, values) if type(value) is int)
 
     def _type(self, path: Path, values: Sequence[Any], schema: Schema | None) -> types.IcebergType | None:
         """Return the type that the schema declares, or else the type of most values."""
@@ -120,8 +139,9 @@ class NewColumns:
                 return types.MapType(key.field_id, key.field_type, item.field_id, item.field_type, value_required=False)
         if schema is not None and usual == "decimal" and schema.scale in range(_DECIMAL_DIGITS + 1):
             return types.DecimalType(_DECIMAL_DIGITS, schema.scale or 0)
-        if isinstance(usual, str):
-            return _BY_SCHEMA.get(usual, types.StringType())
+        if schema is not None:
+            return self._scalar_type(schema)
+        assert isinstance(usual, type)
         if usual in _NUMBERS:
             return _number_type([value for value in values if type(value) in _NUMBERS])
         return _BY_CLASS.get(usual, types.StringType())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import pyarrow as pa
@@ -12,11 +12,14 @@ from pyiceberg.io.pyarrow import schema_to_pyarrow
 from pyiceberg.schema import Schema
 from pyiceberg.types import StringType, StructType
 
+from moldau.connect.batching import TargetUnavailable
 from moldau.connect.columnar.arrays import field_values
-from moldau.connect.columnar.values import UNWRITABLE, plain_json
+from moldau.connect.columnar.lake_records import WHOLE_FIELDS
+from moldau.connect.columnar.values import UNFIT, unfit_json
 from moldau.connect.connector import BadRecords
 from moldau.connect.iceberg.new_columns import NewColumns, declared_type
-from moldau.connect.iceberg.settings import TIME_TRANSFORMS, IcebergSettings
+from moldau.connect.iceberg.renames import stored_steps
+from moldau.connect.iceberg.settings import CREATED, TIME_TRANSFORMS, IcebergSettings
 from moldau.connect.iceberg.table import SinkTable
 from moldau.connect.iceberg.values import (
     UnfitPart,
@@ -32,8 +35,6 @@ from moldau.connect.records import SinkRecord
 from moldau.connect.revision_marks import MARK_SCHEMAS
 
 logger = logging.getLogger("moldau.connect")
-
-UNFIT = "moldau_unfit"  # the column that keeps a log record's unfit values, as a JSON object
 
 # The order matters: after a rename, a running task at once creates the column again.
 _RETYPE = "name the field's new type in moldau.column.types, and then rename the column in the table"
@@ -58,7 +59,7 @@ class RowFitter:
     def fit(self, records: Sequence[SinkRecord], rows: Sequence[dict[str, Any]]) -> pa.Table:
         """Return the records' values, `rows`, as columns. Raise BadRecords for records that the table cannot hold."""
         if self._table.loaded is None:
-            self._create(records)
+            self.create(records)
         columns, misfits = self._columns(rows)
         # A batch with several schemas may need a round for each of them.
         while misfits and self._update_schema([records[index] for index in sorted(misfits)]):
@@ -82,10 +83,14 @@ class RowFitter:
 
     def takes_marks(self) -> bool:
         """Return whether the table has the columns for the marks of revisions, or can get them."""
-        if self._settings.adds_columns or (self._table.loaded is not None and self._has_marks()):
+        if self._adds_columns or (self._table.loaded is not None and self._has_marks()):
             return True
         self._table.refresh()  # A user may have added the columns, or another task may have created the table.
         return self._table.loaded is None or self._has_marks()
+
+    @property
+    def _adds_columns(self) -> bool:
+        return self._settings.adds_columns(self._table.loaded.properties if self._table.loaded else {})
 
     def _has_marks(self) -> bool:
         self._follow_schema()
@@ -97,7 +102,8 @@ class RowFitter:
             self._fields = {field.name: field for field in schema_to_pyarrow(schema, include_field_ids=False)}
             self._schema_id = schema.schema_id
 
-    def _create(self, records: Sequence[SinkRecord]) -> None:
+    def create(self, records: Sequence[SinkRecord], properties: Mapping[str, str] = {}) -> None:
+        """Create the table for these records, unless another task has done so."""
         self._table.refresh()
         if self._table.loaded is None:
             new = self._new_columns(records)
@@ -107,16 +113,24 @@ class RowFitter:
             # out, because only a record shows whether it is nested.
             absent = {rule.column: None for rule in self._settings.partition_rules if "." not in rule.column}
             new.search(StructType(), [absent], None)
-            self._table.create(new.as_schema())
+            mark = {CREATED: "true"} if self._settings.stable_columns else {}
+            self._table.create(new.as_schema(), {**properties, **mark})
 
     def _update_schema(self, records: Sequence[SinkRecord]) -> bool:
         """Add the columns that the records need, if that is allowed. Return whether the schema has changed."""
-        if self._settings.adds_columns and self._new_columns(records).found:
-            self._table.refresh()  # Another task may have added the columns.
+        if self._adds_columns and self._new_columns(records).found:
+            self._refresh()  # Another task may have added the columns.
             self._table.add_columns(self._new_columns(records).found)
         elif not all(map(is_log_record, records)):
-            self._table.refresh()  # Before records are rejected, see whether a user has changed the table for them.
+            self._refresh()  # Before records are rejected, see whether a user has changed the table for them.
         return self._table.current.schema().schema_id != self._schema_id
+
+    def _refresh(self) -> None:
+        """Load the table again. If its columns were renamed, the batch has outdated names and must be repeated."""
+        steps = stored_steps(self._table.current.properties)
+        self._table.refresh()
+        if stored_steps(self._table.current.properties) != steps:
+            raise TargetUnavailable(f"another task has renamed a column of table {self._settings.table_name}", 0)
 
     def _new_columns(self, records: Sequence[SinkRecord]) -> NewColumns:
         """Return the columns that the table lacks for these records."""
@@ -125,6 +139,8 @@ class RowFitter:
         times = {rule.column for rule in self._settings.partition_rules if rule.transform in TIME_TRANSFORMS}
         new = NewColumns(schema, times | {"timestamp"} if has_logs else times, self._settings.columns_max)
         new.declare(self._settings.column_types)
+        if self._settings.stable_columns:  # Iceberg's partition functions do not apply to doubles.
+            new.prefer_doubles(WHOLE_FIELDS | {rule.column for rule in self._settings.partition_rules})
         if self._table.loaded:
             new.reserve(field.name for field in self._table.loaded.spec().fields)
         by_schema: dict[int, list[SinkRecord]] = {}
@@ -194,7 +210,7 @@ class RowFitter:
         name = ".".join(part.path)
         if part.field is None:
             advice = "add it, or set iceberg.tables.evolve-schema-enabled=true"
-            if self._settings.adds_columns:
+            if self._adds_columns:
                 advice = "rename the field if a column has a similar name, or raise moldau.columns.max"
             return f"table {self._settings.table_name} has no column {name!r:.200}; {advice}"
         column = self._table.current.schema().find_field(name)
@@ -216,16 +232,8 @@ class RowFitter:
             texts = columns[UNFIT].to_pylist()
             for index, names in misfits.items():
                 moved = {*names, UNFIT}
-                texts[index] = _json({name: value for name, value in rows[index].items() if name in moved})
+                texts[index] = unfit_json({name: value for name, value in rows[index].items() if name in moved})
             columns[UNFIT] = pa.array(texts, pa.large_string())
         fields = Counter(name for names in misfits.values() for name in names)
         self._settings.counts["unfit_log_values" if is_kept else "omitted_log_fields"] += fields.total()
         (self._moves if is_kept else self._omissions).warn(f"table {self._settings.table_name}", fields)
-
-
-def _json(values: dict[str, Any]) -> bytes:
-    """Encode values as JSON. If that fails, as for a lone surrogate, store them in Python's notation."""
-    try:
-        return plain_json(values)
-    except UNWRITABLE:
-        return plain_json({ascii(name).strip("'"): ascii(value) for name, value in values.items()})

@@ -11,6 +11,7 @@ from moldau.connect.connector import Connector
 from moldau.connect.settings import BadSettings, Setting, checking, collecting, declared, under
 
 TIME_TRANSFORMS = ("year", "month", "day", "hour")
+CREATED = "moldau.created"  # This table property says that a sink with stable columns has created the table.
 
 _CATALOG = "iceberg.catalog."
 _TABLE_PROPERTIES = "iceberg.tables.auto-create-props."
@@ -74,7 +75,11 @@ class IcebergSettings(Connector):
         doc="How long to wait for the catalog's response. After that, the catalog counts as unavailable.",
     )
     creates = Setting(
-        "iceberg.tables.auto-create-enabled", bool, False, doc="Whether to create a missing table and its namespace."
+        "iceberg.tables.auto-create-enabled",
+        bool,
+        False,
+        doc="Whether to create a missing table and its namespace. If this is not set, `moldau.stable.columns` creates "
+        "them too, and adds columns only to a table that it has created.",
     )
     evolves = Setting(
         "iceberg.tables.evolve-schema-enabled",
@@ -95,6 +100,13 @@ class IcebergSettings(Connector):
         None,
         doc="The Iceberg types of columns that the sink creates, such as `price:double,total.net:decimal(12,2)`. "
         "Other columns get the type of their first values.",
+    )
+    stable_columns = Setting(
+        "moldau.stable.columns",
+        bool,
+        False,
+        doc="Whether new columns get the types that captured tables and views declare, and `double` for other whole "
+        "numbers. A new table for such a topic is then a history, from which a query gets the current rows.",
     )
     commit_ms = Setting(
         "iceberg.control.commit.interval-ms", int, 300_000, least=1, doc="The longest that a record is buffered."
@@ -134,6 +146,7 @@ class IcebergSettings(Connector):
         given = {key: value.strip() for key, value in settings.items() if value.strip()}
         self._catalog_settings = under(given, _CATALOG)
         self.table_properties = under(given, _TABLE_PROPERTIES)
+        self._has_chosen_creation = IcebergSettings.creates.name in given
         known = declared(type(self))
         own = {}
         problems = {}
@@ -163,8 +176,16 @@ class IcebergSettings(Connector):
             self.column_types = _column_types(self.column_types_text) if self.column_types_text else {}
 
     @property
-    def adds_columns(self) -> bool:
-        return self.creates if self.evolves is None else self.evolves
+    def creates_unasked(self) -> bool:
+        """Whether a missing table is created although `iceberg.tables.auto-create-enabled` is not set."""
+        has_place = self.warehouse is not None or not self._has_sql_catalog
+        return self.stable_columns and not self._has_chosen_creation and has_place
+
+    def adds_columns(self, properties: Mapping[str, str]) -> bool:
+        """Return whether the sink may add columns to a table with these properties."""
+        if self.evolves is not None:
+            return self.evolves
+        return self.creates or (self.creates_unasked and CREATED in properties)
 
     @property
     def _has_sql_catalog(self) -> bool:

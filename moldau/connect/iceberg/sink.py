@@ -12,7 +12,8 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
 from moldau.connect.batching import BatchingSink
-from moldau.connect.columnar.records import ColumnarSink, ColumnRecords
+from moldau.connect.columnar.lake_records import LakeSink
+from moldau.connect.columnar.records import ColumnRecords
 from moldau.connect.fingerprinting import FingerprintingSink, LastRecord
 from moldau.connect.iceberg.settings import IcebergSettings
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("moldau.connect")
 
 
-class IcebergSink(IcebergSettings, BatchingSink, FingerprintingSink, ColumnarSink):
+class IcebergSink(IcebergSettings, BatchingSink, FingerprintingSink, LakeSink):
     """Appends records to an Apache Iceberg table, exactly once."""
 
     exact_numbers = True
@@ -52,6 +53,8 @@ class IcebergSink(IcebergSettings, BatchingSink, FingerprintingSink, ColumnarSin
 
         self._writer = TableWriter(self, self.clock, has_marks=self.handles_revisions)
         self.json_columns = JsonColumns()
+        self.lake = self._writer.lake
+        self.views = self.lake.views if self.lake else None
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
         """Return the table's offsets. A topic that was created again is read from its beginning."""
@@ -72,7 +75,10 @@ class IcebergSink(IcebergSettings, BatchingSink, FingerprintingSink, ColumnarSin
         return {place: progress.last for place, progress in self._writer.progress.items() if progress.last}
 
     def differences(self) -> str:
-        return self._writer.revision_problem
+        return self._writer.revision_problem or (self.lake.problem if self.lake else "")
+
+    def takes_repeated_rows(self, topic: str) -> bool:
+        return self.lake is not None and self.lake.keeps_history(topic)
 
     def mark_lost(self, offsets: Offsets) -> None:
         self._writer.mark_lost(offsets)

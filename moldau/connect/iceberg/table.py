@@ -121,7 +121,7 @@ class SinkTable:
             latest.catalog = self.catalog  # The table sends its commits there.
         if self.loaded and (latest is None or latest.metadata.table_uuid != self.loaded.metadata.table_uuid):
             raise TableChanged(f"table {self._name} was dropped; to fill it again, reset the connector's offsets")
-        if latest is None and not self._settings.creates:
+        if latest is None and not (self._settings.creates or self._settings.creates_unasked):
             raise ConfigError(
                 f"table {self._name} does not exist; create it, or set iceberg.tables.auto-create-enabled=true"
             )
@@ -129,7 +129,7 @@ class SinkTable:
             raise ConfigError(f"table {self._name} has format version {latest.format_version}; use one of version 2")
         self.loaded = latest
 
-    def create(self, schema: Schema) -> None:
+    def create(self, schema: Schema, own_properties: Mapping[str, str]) -> None:
         """Create the table, unless another task has just done so."""
         spec = self._partition_spec(schema)
         namespace = self._name.rpartition(".")[0]
@@ -139,7 +139,7 @@ class SinkTable:
             except Exception:  # Each catalog has its own error for a race between two tasks.
                 if not self.catalog.namespace_exists(namespace):
                     raise
-        properties = _NEW_TABLE | self._settings.table_properties
+        properties = {**_NEW_TABLE, **self._settings.table_properties, **own_properties}
         with suppress(exceptions.TableAlreadyExistsError):
             self.catalog.create_table(self._name, schema, partition_spec=spec, properties=properties)
         self.refresh()

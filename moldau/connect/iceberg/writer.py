@@ -6,23 +6,29 @@ import logging
 import math
 import uuid
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 import pyarrow as pa
 from msgspec.structs import replace
 
+from moldau.connect.columnar.lake_records import CaptureWarning, LakeRecords
 from moldau.connect.columnar.records import ColumnRecords
 from moldau.connect.connector import BadRecords
 from moldau.connect.fingerprinting import LOST, LastRecord
 from moldau.connect.iceberg.buffer import RowBuffer
 from moldau.connect.iceberg.positions import Position, Positions
+from moldau.connect.iceberg.renames import as_properties, missing_steps
 from moldau.connect.iceberg.rows import RowFitter
 from moldau.connect.iceberg.settings import IcebergSettings
 from moldau.connect.iceberg.table import Commit, SinkTable, TableChanged, translated_errors
+from moldau.connect.iceberg.target import TableTarget
 from moldau.connect.record_groups import by_origin, values_of
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.connect.revision_marks import RETRACTED_FIELD, REVISION_FIELD, SKIPPED_REVISIONS, needs_marks
+from moldau.connect.runtime.sink.declarations import declaration_of
 from moldau.connect.transforms.data import parsed
+from moldau.serialization.changes.snapshot_marks import RENAMES_HEADER
 from moldau.serialization.retractions import has_correction, has_retraction, is_retraction
 
 logger = logging.getLogger("moldau.connect")
@@ -56,6 +62,9 @@ class TableWriter:
         with translated_errors(self._name):
             self._table = SinkTable(settings)
         self._fitter = RowFitter(self._table, settings)
+        self._target = TableTarget(self._table, settings)
+        self.lake = LakeRecords(self._target, settings.counts) if settings.stable_columns else None
+        self._capture_warning = CaptureWarning(settings.name)
         self._topic_ids: Mapping[str, str] = {}
         self._expiry_due_s = 0.0
         self.revision_problem = ""  # why the table has missed a correction since the sink started
@@ -78,6 +87,7 @@ class TableWriter:
         with translated_errors(self._name):
             self._table.refresh()
         self.positions = self._table.positions
+        self._target.update()
         if self._settings.retention_ms is not None:
             self._table.report_gap()
 
@@ -103,19 +113,58 @@ class TableWriter:
         headers = [record.headers for record in records]
         if not self._has_marks and has_retraction(headers):
             raise BadRecords({index: _RETRACTION for index, each in enumerate(records) if is_retraction(each.headers)})
-        rows = values_of(records)
+        has_corrections = self._has_marks and has_correction(headers)
         with translated_errors(self._name):
-            if self._has_marks and has_correction(headers) and not self._fitter.takes_marks():
-                self._add_without_corrections(records)
-            elif set(map(type, rows)) == {dict}:
-                self._hold(self._fitter.fit(records, rows))
+            if self.lake is None:
+                self._capture_warning.check(records)
+            if self.lake is not None and self.lake.applies(records):
+                self._add_declared(self.lake, records, has_corrections=has_corrections)
             else:
-                self._add_objects([replace(record, value=parsed(record.value)) for record in records])
+                self._add_rows(records, has_corrections=has_corrections)
         for place, group in groups.items():
             self.advance(place, group[-1].offset + 1, last_records.get(place))
 
+    def _add_rows(self, records: Sequence[SinkRecord], *, has_corrections: bool) -> None:
+        rows = values_of(records)
+        if has_corrections and not self._fitter.takes_marks():
+            self._add_without_corrections(records)
+        elif set(map(type, rows)) == {dict}:
+            self._hold(self._fitter.fit(records, rows))
+        else:
+            self._add_objects([replace(record, value=parsed(record.value)) for record in records])
+
+    def _add_declared(self, lake: LakeRecords, records: Sequence[SinkRecord], *, has_corrections: bool) -> None:
+        """Buffer a batch that has records of a captured table or a view."""
+        if self._table.loaded is None:
+            self._table.refresh()  # Another task may have created it.
+        self._target.update()
+        # Take the first record with each header, because it is closest to the time of the rename.
+        reporters = {(each.origin.topic, dict(each.headers).get(RENAMES_HEADER)): each for each in reversed(records)}
+        if any(header for _, header in reporters) and lake.keeps_history(records[0].origin.topic):
+            self._create_before_renames(lake, records)
+            for record in sorted(reporters.values(), key=lambda each: each.timestamp) if self._table.loaded else ():
+                with suppress(ValueError):  # `prepared` rejects a record with a damaged header.
+                    self._target.follow_renames(record, declaration_of(record).renames)
+        prepared = lake.prepared(records)
+        try:
+            self._add_rows(list(prepared.values()), has_corrections=has_corrections)
+        except BadRecords as bad:
+            indexes = list(prepared)
+            raise BadRecords({indexes[index]: why for index, why in bad.reasons.items()}) from None
+
+    def _create_before_renames(self, lake: LakeRecords, records: Sequence[SinkRecord]) -> None:
+        """Create a missing table for the first row, and store in it which renames that row has already seen."""
+        if self._table.loaded is None:
+            rows = [record for record in lake.prepared(records).values() if isinstance(record.value, dict)]
+            if rows:
+                steps = missing_steps([], rows[0], declaration_of(rows[0]).renames)
+                self._fitter.create(rows[:1], as_properties(steps))
+                self._target.update()
+
     def add_columns(self, batch: ColumnRecords, last_records: Mapping[TopicPartition, LastRecord]) -> bool:
         """Buffer a batch from its columns. Return False, and buffer nothing, if it needs `add`."""
+        if self.lake is not None and self.lake.applies(batch):
+            return False
         rows = self._fitter.fit_arrays([column.values.array for column in batch.columns.values()])
         if rows is None or any(self._has_passed(place, column.first) for place, column in batch.columns.items()):
             return False

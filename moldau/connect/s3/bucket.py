@@ -83,6 +83,12 @@ class Bucket:
             return [entry["path"] for page in self._store.list(directory) for entry in page]
         return []
 
+    def has_keys(self, directory: str) -> bool:
+        """Return whether a directory has any object, without listing all of them."""
+        with self._request("list", directory):
+            return any(self._store.list(directory, chunk_size=1))
+        return False
+
     def put(self, key: str, content: bytes, tags: Mapping[str, str] | None = None) -> None:
         self._upload(key, content, tags=dict(tags or {}))
 

@@ -19,6 +19,7 @@ import pyarrow.parquet as pq
 from moldau.connect.columnar import column_types
 from moldau.connect.columnar.arrays import Column, plain_column, widened
 from moldau.connect.columnar.column_types import ColumnType
+from moldau.connect.columnar.lake_types import LOCAL_TIMESTAMP
 from moldau.connect.columnar.values import Mixed
 from moldau.connect.converters.logical_types import PRECISION
 from moldau.connect.converters.registry.value_mapper import ValueMapper
@@ -242,7 +243,7 @@ def _arrow_type(schema: Schema | None) -> pa.DataType:
         case "map":
             return pa.map_(_arrow_type(schema.keys), _arrow_type(schema.items))
         case "timestamp":
-            return pa.timestamp("us" if schema.micros else "ms", "UTC")
+            return pa.timestamp("us" if schema.micros else "ms", None if schema.name == LOCAL_TIMESTAMP else "UTC")
         case "time":
             return pa.time64("us") if schema.micros else pa.time32("ms")
         case "decimal":

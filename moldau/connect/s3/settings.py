@@ -164,6 +164,14 @@ class S3Settings(Connector):
         '`{"a": null}`. By default the column is written, with a warning for the first such field. This does not apply '
         "to `{}`, which is written as JSON text.",
     )
+    stable_columns = Setting(
+        "moldau.stable.columns",
+        bool,
+        False,
+        doc="Whether a column has one type in all Parquet files of a new topic: the type that a captured table or view "
+        "declares, or `double` for other whole numbers. Such a table or view is then stored as a history, from which a "
+        "query gets the current rows.",
+    )
     parquet_codec = Setting(
         "parquet.codec",
         str,

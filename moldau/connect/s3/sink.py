@@ -17,7 +17,8 @@ from urllib.parse import unquote
 import msgspec
 
 from moldau.connect.batching import BatchingSink
-from moldau.connect.columnar.records import ColumnarSink, ColumnRecords
+from moldau.connect.columnar.lake_records import CaptureWarning, LakeRecords, LakeSink
+from moldau.connect.columnar.records import ColumnRecords
 from moldau.connect.connector import BadRecords
 from moldau.connect.fingerprinting import FingerprintingSink, LastRecord
 from moldau.connect.record_groups import by_origin, values_of
@@ -35,19 +36,23 @@ from moldau.core.base.extras import install_command
 
 if TYPE_CHECKING:
     from moldau.connect.s3.bucket import Bucket
+    from moldau.connect.s3.stable_columns import StableColumns
 
 logger = logging.getLogger("moldau.connect")
 
 _TOMBSTONE = "the record is a tombstone; set behavior.on.null.values to ignore or write"
+_FITTING_ROUNDS = 5  # A round can store the types of new fields, with which other records of the batch then conflict.
 
 
-class S3Sink(S3Settings, BatchingSink, FingerprintingSink, ColumnarSink):
+class S3Sink(S3Settings, BatchingSink, FingerprintingSink, LakeSink):
     """Writes records to S3 or a compatible store as JSON lines, Parquet, Avro or bytes."""
 
     exact_numbers = True
     clock: Callable[[], float] = staticmethod(time.time)
 
     _pools: tuple[Workers, ...] = ()
+    _stable: StableColumns | None = None
+    _capture_warning: CaptureWarning | None = None
 
     @property
     def commit_delay_ms(self) -> int:
@@ -73,6 +78,15 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink, ColumnarSink):
             from moldau.connect.columnar.json_columns import JsonColumns
 
             self.json_columns = JsonColumns()
+        if self.format == "ParquetFormat" and self.stable_columns:
+            from moldau.connect.s3.stable_columns import StableColumns
+
+            self._stable = StableColumns(self, self._bucket, self._directory)
+            self.lake = LakeRecords(self._stable, self.counts, skips_tombstones=self.null_values != "write")
+            self.typed_topics = self._stable.topics
+            self.views = self.lake.views
+        elif self.format == "ParquetFormat":
+            self._capture_warning = CaptureWarning(self.name)
 
     def open_bucket(self) -> Bucket:
         from moldau.connect.s3.bucket import open_bucket
@@ -94,10 +108,21 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink, ColumnarSink):
         """Claim the assigned partitions in the bucket, and return their stored offsets."""
         for place, commits in zip(partitions, self._by_partition.map(self._claim, partitions), strict=True):
             self._writers[place] = PartitionWriter(place, commits, self, self._paths, self._formats)
+        if self._stable is not None:
+            records = {place: self._writers[place].commits.record for place in partitions}
+            used = {place.topic for place, record in records.items() if record.objects or record.last_record}
+            for topic in sorted({place.topic for place in partitions}):
+                self._stable.open(topic, has_commits=topic in used)
         return {place: offset for place in partitions if (offset := self._writers[place].stored) is not None}
 
     def stored_records(self) -> Mapping[TopicPartition, LastRecord]:
         return {place: last for place, writer in self._writers.items() if (last := writer.commits.last_record)}
+
+    def takes_repeated_rows(self, topic: str) -> bool:
+        return self.lake is not None and self.lake.keeps_history(topic)
+
+    def differences(self) -> str:
+        return self.lake.problem if self.lake else ""
 
     def mark_lost(self, offsets: Offsets) -> None:
         for place, offset in offsets.items():
@@ -120,16 +145,38 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink, ColumnarSink):
     def put(self, records: Sequence[SinkRecord]) -> None:
         """Buffer the records. If some cannot be written, raise BadRecords and buffer nothing."""
         now_ms = int(self.clock() * 1000)
+        if self._capture_warning is not None:
+            self._capture_warning.check(records)
+        if self.lake is not None and self.lake.applies(records):
+            prepared = self.lake.prepared(records)
+            try:
+                self._buffer(self._settled_plan(list(prepared.values()), now_ms), now_ms)
+            except BadRecords as bad:
+                indexes = list(prepared)
+                raise BadRecords({indexes[index]: why for index, why in bad.reasons.items()}) from None
+            return
         if isinstance(records, ColumnRecords):
             plans = {
                 place: self._writers[place].plan_column(column, now_ms) for place, column in records.columns.items()
             }
-            if all(plans.values()):
+            if all(plans.values()) and not (self._stable and self._stable.settle(plans)):
                 self._buffer(plans, now_ms)
                 return
             if self.json_columns is not None:
                 self.json_columns.note_unused()
-        self._buffer(self._plan(records, now_ms), now_ms)
+        self._buffer(self._settled_plan(records, now_ms), now_ms)
+
+    def _settled_plan(self, records: Sequence[SinkRecord], now_ms: int) -> dict[TopicPartition, list[Run]]:
+        """Encode the records with their topics' stored column types, if they have any."""
+        plans = self._plan(records, now_ms)
+        for _ in range(_FITTING_ROUNDS):
+            if self._stable is None or not (conflicts := self._stable.settle(plans)):
+                break
+            records = self._stable.fitted(records, conflicts)
+            plans = self._plan(records, now_ms)
+        if self.null_values == "ignore" and (tombstones := values_of(records).count(None)):
+            self.counts["ignored_tombstones"] += tombstones
+        return plans
 
     def _plan(self, records: Sequence[SinkRecord], now_ms: int) -> dict[TopicPartition, list[Run]]:
         """Encode the records of each partition. Raise BadRecords if some cannot be written."""
@@ -143,7 +190,6 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink, ColumnarSink):
             kept = [record for record in records if record.value is not None]
             if self.null_values == "fail":
                 reasons = {id(record): _TOMBSTONE for record in records if record.value is None}
-        tombstones = len(records) - len(kept)
         groups = by_origin(kept)
 
         def reject(record: SinkRecord, why: str) -> None:
@@ -154,8 +200,6 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink, ColumnarSink):
             raise BadRecords(
                 {index: reasons[id(record)] for index, record in enumerate(records) if id(record) in reasons}
             )
-        if tombstones:
-            self.counts["ignored_tombstones"] += tombstones
         return plans
 
     def _buffer(self, plans: Mapping[TopicPartition, list[Run]], now_ms: int) -> None:

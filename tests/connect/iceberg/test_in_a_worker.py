@@ -46,4 +46,4 @@ def test_several_tasks_create_and_fill_one_table(rig: ConnectRig, lake: Lake) ->
     with rig.worker() as worker:
         assert len(worker.create(SINK | lake.settings | settings).tasks) == 3
         wait_until(lambda: lake.catalog.table_exists(TABLE) and lake.table.scan().count() >= 90)
-    assert [row[f"field{row['n'] % 3}"] for row in lake.rows()] == list(range(90))
+    assert [row[f"field{int(row['n']) % 3}"] for row in lake.rows()] == list(range(90))

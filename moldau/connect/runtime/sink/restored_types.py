@@ -9,7 +9,7 @@ column, or wraps it with `HoistField$Key`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Any
@@ -51,6 +51,7 @@ class RestoredTypes:
 
     def __init__(self, key_converter: Converter, value_converter: Converter, chain: Chain, key_fields: Sequence[str]):
         self._converters = {"key": key_converter, "value": value_converter}
+        self.topics: Container[str] | None = None  # If this is set, the records of other topics stay unchanged.
         self._has_chain = bool(chain)
         # Keep a JSON key or value as text if the sink wraps it with HoistField, or stores the key in one column.
         # Earlier releases stored text in these cases, so the fields in the types header are not used.
@@ -73,6 +74,8 @@ class RestoredTypes:
 
         Raise ConversionFailed if a header is damaged.
         """
+        if self.topics is not None and record.topic not in self.topics:
+            return record
         headers = dict(record.headers)
         if JSON_STRINGS_HEADER in headers:
             try:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import repeat
@@ -124,6 +124,12 @@ class SinkConversion:
         converter = self._config.value_converter
         if type(converter) is JsonConverter and not converter.schemas and not self._chain:
             self._json_columns = decoder
+
+    def restore_types(self, topics: Container[str]) -> None:
+        """Give the records of these topics the types from their headers. The sink may add topics later."""
+        self._restores_only_headers = True
+        self._types = RestoredTypes(self._config.key_converter, self._config.value_converter, self._chain, ())
+        self._types.topics = topics
 
     def repeats_headers(self, first: Message) -> bool:
         """Return whether a batch that begins with this message probably has change events with equal headers."""

@@ -30,6 +30,7 @@ from moldau.client.net.tls_renewal import TlsErrorLog, TlsWatch
 from moldau.client.views.store import read_declarations
 from moldau.connect.batching import BatchingSink, TargetUnavailable
 from moldau.connect.change_runs import ChangeRecords
+from moldau.connect.columnar.lake_records import LakeSink
 from moldau.connect.columnar.records import ColumnarSink, ColumnRecords
 from moldau.connect.connector import SinkConnector
 from moldau.connect.fingerprinting import FingerprintingSink
@@ -230,6 +231,9 @@ class SinkTask:
             if isinstance(sink, FingerprintingSink):
                 event_fields = {name for step in chain.steps for name in step.transform.event_fields}
                 sink.origins = Origins(TopicRoutes(chain).route, self._partition_count, event_fields)
+            if isinstance(sink, LakeSink) and sink.lake is not None:
+                sink.lake.note_transforms(chain)
+                sink.takes_truncates = sink.lake.keeps_envelopes
             repeated = RepeatedRows(
                 self._config.name, self._takes_repeated_rows, self._task.counts, takes_truncates=self._takes_truncates
             )
@@ -246,6 +250,8 @@ class SinkTask:
                 self._conversion.marks = RevisionMarks(sink.applies_revision)
             if isinstance(sink, ColumnarSink):
                 self._conversion.use_columns(sink.json_columns)
+            if isinstance(sink, LakeSink) and sink.typed_topics is not None:
+                self._conversion.restore_types(sink.typed_topics)
             if isinstance(sink, FingerprintingSink) and sink.views is not None:
                 self._views, self._conversion.views = ViewWatch(self._read_views, chain, sink.views), sink.views
             self._consumer = self._connection.consumer(

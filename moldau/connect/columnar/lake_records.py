@@ -1,0 +1,308 @@
+"""Prepares the records of captured tables and views for a lake, which only appends.
+
+Their values get the declared types. In a *history*, they also get the fields from which a query finds the current rows:
+
+    moldau_key            the row's key, as text
+    moldau_offset         the record's offset, which orders the versions of a row
+    moldau_deleted        whether the row is gone
+    moldau_snapshot       the time of the captured table's latest snapshot or truncate, or just before the event
+    moldau_snapshot_done  whether that snapshot is complete, so that rows with an earlier time are gone
+    moldau_unchanged      true for each large value that an update did not send; the value itself is null
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Collection, Container, Hashable, Mapping, Sequence
+from typing import Any, Protocol
+
+from msgspec import structs
+
+from moldau.connect.columnar.lake_types import LakeType, Path, Unfit, lake_type, view_schema
+from moldau.connect.columnar.records import ColumnarSink, ColumnRecords
+from moldau.connect.columnar.values import UNFIT, plain_json, unfit_json
+from moldau.connect.connector import BadRecords
+from moldau.connect.declared_views import NO_VIEW, SinkView
+from moldau.connect.records import Schema, SinkRecord
+from moldau.connect.revision_marks import MARK_SCHEMAS, REVISION_FIELD
+from moldau.connect.runtime.sink.declarations import (
+    Declaration,
+    DeclaredRename,
+    changed_row,
+    declaration_of,
+    is_captured,
+    unavailable_fields,
+)
+from moldau.connect.runtime.sink.restored_types import needs_restoring
+from moldau.connect.transforms.chain import Chain
+from moldau.connect.transforms.data import parsed
+from moldau.connect.transforms.debezium.new_record_state import ExtractNewRecordState
+from moldau.connect.transforms.kafka.structure import ExtractField, Flatten
+from moldau.connect.transforms.schemas import SchemaCache
+from moldau.core.base.defaults import new_default_advice
+from moldau.serialization.changes.snapshot_marks import SnapshotState, find_mark
+from moldau.serialization.changes.wrappers import ENVELOPE_FIELDS, is_table_change
+from moldau.serialization.repeated_records import CARRIER
+from moldau.serialization.retractions import is_retraction
+
+logger = logging.getLogger("moldau.connect")
+
+Names = tuple[tuple[str, str], ...]  # pairs of a field's name in a record, and the name of its column
+
+STABLE_COLUMNS = "moldau.stable.columns"
+OFFSET = "moldau_offset"
+ROW_PARTS = ("before", "after", "moldau_unchanged")  # the fields of a change event that have a field for each column
+WHOLE_FIELDS = frozenset({OFFSET, "moldau_snapshot", REVISION_FIELD})  # They are integers even without a schema.
+
+_UNCHANGED = ROW_PARTS[-1]
+_TEXT = Schema("string", True)
+_LONG = Schema("int64", True)
+_BOOLEAN = Schema("boolean", True)
+_ADDED = {
+    "moldau_key": _TEXT,
+    OFFSET: _LONG,
+    "moldau_deleted": _BOOLEAN,
+    "moldau_snapshot": _LONG,
+    "moldau_snapshot_done": _BOOLEAN,
+    **MARK_SCHEMAS,
+}
+_LARGE_TYPES = ("string", "bytes", "array", "map")
+_DONE = (SnapshotState.LAST, SnapshotState.READ, SnapshotState.TRUNCATED)
+_NO_FIELDS = Schema("struct")
+_TRUNCATE = Schema("struct", fields={"op": _TEXT, "ts_ms": _LONG, "source": Schema("struct", fields={"ts_ms": _LONG})})
+_PLACEHOLDER = (
+    "it has a placeholder instead of the large value of {!r:.200}, which the update did not change. Keep the change "
+    "event's envelope, or give the source table REPLICA IDENTITY FULL, skip such records with errors.tolerance=all, "
+    "and run `moldau connector snapshot NAME TABLE`"
+)
+_LOST_VALUE = (
+    "The history of {} lacks a large value of a row whose key changed. Give the source table REPLICA IDENTITY FULL, "
+    "and run `moldau connector snapshot NAME TABLE`."
+)
+
+
+class LakeTarget(Protocol):
+    """The table or the files in which a sink stores its topics."""
+
+    def keeps_history(self, topic: str) -> bool:
+        """Return whether a topic's records get the fields of a history."""
+
+    def version(self, topic: str) -> Hashable | None:
+        """Return a value that changes when the results of `takes` change, or None if no types may change."""
+
+    def takes(self, path: Path, schema: Schema) -> bool:
+        """Return whether the column at this path takes values of this type."""
+
+    def names(self, record: SinkRecord, renames: Sequence[DeclaredRename]) -> Names:
+        """Return the fields of a change event whose columns have other names. `renames` is from its header."""
+
+
+class LakeRecords:
+    """Prepares the records of one task. The worker fills `views`. `problem` says why a history is wrong."""
+
+    def __init__(self, target: LakeTarget, counts: Counter[str], *, skips_tombstones: bool = True) -> None:
+        self.views: dict[str, SinkView] = {}
+        self.problem = ""
+        self.keeps_envelopes = True
+        self._has_transforms = False
+        self._target = target
+        self._counts = counts
+        self._skips_tombstones = skips_tombstones
+        self._latest_schemas: dict[str, Schema] = {}  # the schema of each topic's latest row
+        self._view_schemas: dict[str, tuple[SinkView, Schema | None]] = {}
+        self._types = SchemaCache(self._type)
+        self._with_unfit = SchemaCache(lambda schema: structs.replace(schema, fields={**schema.fields, UNFIT: _TEXT}))
+
+    def note_transforms(self, chain: Chain) -> None:
+        """Note what the sink's transforms leave of the records."""
+        self._has_transforms = bool(chain)
+        self.keeps_envelopes = not any(
+            isinstance(step.transform, ExtractNewRecordState | ExtractField | Flatten) and not step.transform.on_key
+            for step in chain.steps
+        )
+
+    def keeps_history(self, topic: str) -> bool:
+        """Return whether a captured topic is stored as a history, in which a repeated row replaces the earlier one."""
+        return self.keeps_envelopes and self._target.keeps_history(topic)
+
+    def applies(self, records: Sequence[SinkRecord]) -> bool:
+        """Return whether a batch needs `prepared`. This is much faster than asking for each record."""
+        if any(view != NO_VIEW for view in self.views.values()):
+            return True
+        if isinstance(records, ColumnRecords):
+            return starts_with_change(records)
+        return starts_with_change(records) or needs_restoring([record.headers for record in records])
+
+    def prepared(self, records: Sequence[SinkRecord]) -> dict[int, SinkRecord]:
+        """Return the records to store, by their index. Raise BadRecords for records that would be stored wrongly."""
+        prepared = {}
+        reasons = {}
+        for index, record in enumerate(records):
+            try:
+                if (result := self._prepared(structs.replace(record, value=parsed(record.value)))) is not None:
+                    prepared[index] = result
+            except ValueError as error:
+                reasons[index] = str(error)
+        if reasons:
+            raise BadRecords(reasons)
+        return prepared
+
+    def _prepared(self, record: SinkRecord) -> SinkRecord | None:
+        """Return the record to store, or None if there is nothing to store."""
+        declared = declaration_of(record, self.views)
+        topic = record.origin.topic
+        if declared.view != NO_VIEW:
+            return self._view_row(record, declared.view)
+        if not declared.is_captured:
+            return record
+        if CARRIER in record.headers:
+            return self._truncate(record, declared) if self.keeps_history(topic) else None
+        if record.value is None:  # It follows a delete event, unless a transform has replaced that event.
+            if not (self._skips_tombstones and self.keeps_envelopes):
+                return record
+            self._counts["ignored_tombstones"] += 1
+            return None
+        unchanged = unavailable_fields(record)
+        if is_table_change(record.value):
+            return self._change(record, declared, unchanged)
+        if unchanged:
+            raise ValueError(_PLACEHOLDER.format(unchanged[0]))
+        return self._typed(record, record.value, record.value_schema)
+
+    def _change(self, record: SinkRecord, declared: Declaration, unchanged: Collection[str]) -> SinkRecord:
+        """Return a change event without placeholders, and with the fields and column names of its history."""
+        topic = record.origin.topic
+        value = record.value.copy()
+        if unchanged and value.get("after"):
+            value["after"] = value["after"] | dict.fromkeys(unchanged)
+            value[_UNCHANGED] = dict.fromkeys(unchanged, True)
+            if value["op"] != "u" and not self.problem:
+                self.problem = _LOST_VALUE.format(topic)
+                logger.warning("%s", self.problem)
+        if not self.keeps_history(topic):
+            return self._typed(record, value, record.value_schema)
+        if record.value_schema is not None:
+            self._latest_schemas[topic] = record.value_schema
+        # The key is taken from the row, so that the sink's masks also apply to it.
+        row = changed_row(record) or {}
+        has_key = declared.key and row.keys() >= set(declared.key)
+        key = plain_json([row[name] for name in declared.key]).decode() if has_key else None
+        value.setdefault(_UNCHANGED, None)
+        value |= _history_fields(record, key, is_deleted=value["op"] in ("d", "t")) | _snapshot_fields(record)
+        if names := self._target.names(record, declared.renames):
+            value |= {part: _renamed(value[part], names) for part in ROW_PARTS if value.get(part)}
+        return self._typed(record, value, record.value_schema, names)
+
+    def _truncate(self, record: SinkRecord, declared: Declaration) -> SinkRecord:
+        """Return a truncate event for a record that only says that its table is empty."""
+        schema = self._latest_schemas.get(record.origin.topic)
+        value: dict[str, Any] = {"op": "t", "ts_ms": record.timestamp, "source": {"ts_ms": record.timestamp}}
+        value |= _history_fields(record, None, is_deleted=True) | _snapshot_fields(record)
+        if schema is None:
+            return self._typed(record, value, _TRUNCATE)
+        return self._typed(record, value | {_UNCHANGED: None}, schema, self._target.names(record, declared.renames))
+
+    def _view_row(self, record: SinkRecord, view: SinkView) -> SinkRecord:
+        """Return a view's row with its declared types. In a history, a tombstone becomes a row too."""
+        topic = record.origin.topic
+        if topic not in self._view_schemas or self._view_schemas[topic][0] != view:
+            self._view_schemas[topic] = view, view_schema(view.fields)
+        value = record.value
+        schema = record.value_schema or self._view_schemas[topic][1]
+        if value is None:  # The declaration may differ from the schema of a format such as Avro.
+            schema = self._latest_schemas.get(topic, _NO_FIELDS)
+        elif schema is not None:
+            self._latest_schemas[topic] = schema
+        # The key has the values from before the transforms, which may have masked them.
+        if view.keyless_kind is None and not self._has_transforms and self._target.keeps_history(topic):
+            key = record.key if isinstance(record.key, str) else plain_json(record.key).decode()
+            is_deleted = value is None or is_retraction(record.headers)
+            value = (value or {}) | _history_fields(record, key, is_deleted=is_deleted)
+        return self._typed(record, value, schema)
+
+    def _typed(self, record: SinkRecord, value: Any, schema: Schema | None, names: Names = ()) -> SinkRecord:
+        """Return the record with `value`, converted to the lake's types. `schema` lacks the added fields."""
+        version = self._target.version(record.origin.topic)
+        if schema is None or schema.type != "struct" or not isinstance(value, dict):
+            return structs.replace(record, value=value)
+        if version is None and _UNCHANGED not in value:
+            return structs.replace(record, value=value)
+        added = tuple(name for name in value if name not in schema.fields)
+        schema, convert = self._types.get(schema, added, names, version)
+        unfit: Unfit = {}
+        value = convert(value, unfit) if convert else value
+        if unfit:
+            if not self._counts["unfit_values"]:
+                logger.warning("a column cannot hold the value of %.200r, so it is in %s", min(unfit), UNFIT)
+            self._counts["unfit_values"] += len(unfit)
+            value[UNFIT] = unfit_json(unfit).decode()
+            schema = self._with_unfit.get(schema)
+        return structs.replace(record, value=value, value_schema=schema)
+
+    def _type(self, schema: Schema, added: Sequence[str], names: Names, version: Hashable | None) -> LakeType:
+        """Return the lake's type for records with this schema and these further fields."""
+        fields = {**schema.fields, **{name: _ADDED[name] for name in added if name in _ADDED}}
+        if _UNCHANGED in added and "after" in fields:
+            row = fields["after"].fields
+            large = [name for name, field in row.items() if field.type in _LARGE_TYPES]
+            # A struct needs a field, and queries need the struct.
+            fields[_UNCHANGED] = Schema("struct", fields=dict.fromkeys(large or list(row)[:1], _BOOLEAN))
+        for part in fields.keys() & ROW_PARTS if names else ():
+            fields[part] = structs.replace(fields[part], fields=_renamed(fields[part].fields, names))
+        complete = structs.replace(schema, fields=fields)
+        return LakeType(_optional(complete)) if version is None else lake_type(complete, self._target.takes)
+
+
+class LakeSink(ColumnarSink):
+    """A base class of sinks that can prepare their records with `LakeRecords`."""
+
+    lake: LakeRecords | None = None  # If `start` sets this, the worker tells it the transforms, and passes truncates.
+    typed_topics: Container[str] | None = None  # If `start` sets this, these topics get the types from their headers.
+
+
+class CaptureWarning:
+    """Warns once if a sink without stable columns gets a captured table."""
+
+    def __init__(self, connector: str) -> None:
+        self._connector = connector
+        self._has_warned = False
+
+    def check(self, records: Sequence[SinkRecord]) -> None:
+        if not self._has_warned and starts_with_change(records):
+            self._has_warned = True
+            logger.warning(
+                "%s stores a captured table without its truncates and renames, and with placeholders for large "
+                "values that did not change. %s",
+                self._connector,
+                new_default_advice(STABLE_COLUMNS),
+            )
+
+
+def starts_with_change(records: Sequence[SinkRecord]) -> bool:
+    """Return whether a batch seems to be from a captured table, without decoding its columns."""
+    if isinstance(records, ColumnRecords):
+        return any(column.values.kind.fields.keys() >= ENVELOPE_FIELDS for column in records.columns.values())
+    return bool(records) and is_captured(records[0])
+
+
+def _history_fields(record: SinkRecord, key: str | None, *, is_deleted: bool) -> dict[str, Any]:
+    return {"moldau_key": key, OFFSET: record.offset, "moldau_deleted": is_deleted}
+
+
+def _snapshot_fields(record: SinkRecord) -> dict[str, Any]:
+    if mark := find_mark(record.headers):
+        return {"moldau_snapshot": mark.id, "moldau_snapshot_done": mark.state in _DONE}
+    # The event precedes all snapshots, or its connector was reset. Snapshot ids come from the same clock as `ts_ms`.
+    at_ms = record.value.get("ts_ms") if isinstance(record.value, dict) else None
+    return {"moldau_snapshot": at_ms - 1 if type(at_ms) is int else 0, "moldau_snapshot_done": False}
+
+
+def _renamed(row: Mapping[str, Any], names: Names) -> dict[str, Any]:
+    columns = dict(names)
+    return {columns.get(name, name): value for name, value in row.items()}
+
+
+def _optional(schema: Schema) -> Schema:
+    """Return a schema whose fields may all be null."""
+    return structs.replace(schema, optional=True, fields={name: _optional(of) for name, of in schema.fields.items()})
