@@ -147,6 +147,17 @@ def _conversion(column: ColumnType, wanted: mi.Type) -> Conversion | None:
     return None if isinstance(wanted, mi.IntType | mi.StrType | mi.BoolType) else _named_floats
 
 
+def naming_infinities(column: ColumnType, wanted: mi.Type) -> Conversion | None:
+    """Return `conversion`'s function, except that an infinite date or timestamp becomes its name, not an error."""
+    wanted = shapes.single_type(wanted)
+    if column.items is not None and isinstance(wanted, mi.CollectionType):
+        item = naming_infinities(column.items, wanted.item_type)
+        return item and partial(_items, item)
+    if column.name in TIME_UNITS and isinstance(wanted, mi.DateType | mi.DateTimeType):
+        return _time_conversion(column.name, mi.AnyType())
+    return conversion(column, wanted)
+
+
 def captured_fields(column: ColumnType, wanted: mi.Type) -> Conversion | None:
     """Return a function that converts a column's dates, times and decimals to their types in `wanted`.
 

@@ -15,7 +15,7 @@ from msgspec import inspect as mi
 
 from moldau.serialization.changes.column_texts import is_missing_date, text_value
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType, effective_type, from_types_header
-from moldau.serialization.changes.column_values import Conversion, conversion, dump_json, load_json
+from moldau.serialization.changes.column_values import Conversion, conversion, dump_json, load_json, naming_infinities
 from moldau.serialization.changes.headers import TEXTS_HEADER, TYPES_HEADER, VALUES_HEADER
 from moldau.serialization.changes.payloads import CACHED_SCHEMAS, UNREADABLE, PayloadReader
 from moldau.serialization.changes.placeholder import PLACEHOLDER, Placeholder
@@ -98,6 +98,7 @@ class ChangeEventReader:
     is_table: bool
     ignores_case: bool = False
     zero_date_is_null: bool = False
+    names_infinities: bool = False  # whether a date field can get "infinity", which the caller then handles
     on_layout: LayoutListener | None = None
     unreadable_value: object = None
 
@@ -194,7 +195,8 @@ class ChangeEventReader:
         scalar = column.items if column.name == "array" and column.items else column
         if self.unreadable_value is not None and scalar.name == "MicroDuration":
             return None
-        return conversion(column, self.fields.get(field, _ANY))
+        choose = naming_infinities if self.names_infinities else conversion
+        return choose(column, self.fields.get(field, _ANY))
 
 
 def _valid_time(time_ms: object) -> int | None:

@@ -63,3 +63,21 @@ def test_a_value_that_outgrows_a_pinned_type_is_not_rounded(shop):
     shop.capture("ALTER TABLE t ALTER price TYPE numeric(9, 3)", "UPDATE t SET price = 1.234")
     with pytest.raises(Exception, match=r"price.*1\.234"):
         program(shop, "SELECT id, price FROM t").run(once=True)
+
+
+@pytest.mark.parametrize("count", [2, 600])  # A large batch takes the fast path.
+def test_unbounded_numbers_and_infinite_times_are_replaced_with_a_warning(shop, caplog, count):
+    shop.capture(
+        "CREATE TABLE t (id int PRIMARY KEY, net numeric, day date, at timestamp, zoned timestamptz, days date[])",
+        f"""INSERT INTO t SELECT n, 1, '2024-01-01', '2024-01-01', '2024-01-01', '{{2024-01-01}}'
+            FROM generate_series(1, {count}) n""",
+        "INSERT INTO t VALUES (0, 2 / 3.0, 'infinity', '-infinity', 'infinity', '{infinity}')",
+        "UPDATE t SET net = 2 WHERE id = 1",
+    )
+    program(shop, "SELECT * FROM t").run(once=True)
+    assert shop.rows(
+        'SELECT net, day::TEXT, "at"::TEXT, zoned::DATE::TEXT, days::TEXT FROM shop_view WHERE id = 0'
+    ) == [(Decimal("0.666666667"), "9999-12-31", "0001-01-02 00:00:00", "9999-12-31", "[9999-12-31]")]
+    assert shop.rows("SELECT count(*) FROM shop_view WHERE day = '2024-01-01'") == [(count,)]
+    assert "the column net of t rounds numbers" in caplog.text
+    assert caplog.text.count("reads infinity as 9999-12-31") == 4

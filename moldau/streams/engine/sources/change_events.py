@@ -174,6 +174,7 @@ class _EventDecoder:
             is_table=is_table,
             ignores_case=form is not None,
             zero_date_is_null=form is not None,
+            names_infinities=form is not None,
             on_layout=self._warn_of_missing if unreadable_value is None else None,
             unreadable_value=unreadable_value,
         )

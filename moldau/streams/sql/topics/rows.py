@@ -64,12 +64,15 @@ class SqlRows:
         form: str = JSON,
         key_form: str = JSON,
         schema: CachedSchema | None = None,
-        on_rounding: Callable[[str], None] | None = lambda _column: None,
+        on_rounding: Callable[..., None] = lambda _column: None,
+        exact: Collection[str] = (),
+        unbounded: Collection[str] = (),
     ) -> None:
         """Generate the row class, and prepare a reader for each column.
 
         `on_rounding` is called with a column's name before one of its numbers is rounded. It may raise ValueError.
-        With None, no number is rounded.
+        The columns in `exact` are never rounded. Those in `unbounded` also take infinite dates and timestamps, for
+        which `on_rounding` is called with `is_infinite=True`.
         """
         self.schema = schema
         self.text_column = next(column for column in columns if column not in key_columns) if form == TEXT else None
@@ -85,15 +88,15 @@ class SqlRows:
         self.has_plain_names = list(columns) == [field.encode_name for field in self.value.fields]
         self.is_plain = self.has_plain_names and all(map(is_plain, columns.values()))
         zone = UTC if time_zone == "UTC" else ZoneInfo(time_zone)
-        # Decimals in these columns are never rounded. Rounding a key could merge two rows. If the columns come from a
-        # registered schema, this applies to all columns, because the user has not chosen their scales.
-        exact = key_columns if schema is None else columns
+        rounded = set(columns).difference(exact, key_columns)  # Rounding a key could merge two rows.
+        limited = rounded.intersection(unbounded)
         self._readers = {
             column: value_reader(
                 kind,
                 zone,
                 has_json_text=form in _UNTYPED_TEXT,
-                on_rounding=None if column in exact or on_rounding is None else partial(on_rounding, column),
+                on_rounding=partial(on_rounding, column) if column in rounded else None,
+                on_infinity=partial(on_rounding, column, is_infinite=True) if column in limited else None,
             )
             for column, kind in columns.items()
         }

@@ -44,6 +44,8 @@ if TYPE_CHECKING:
     from moldau.serialization.schema_cache import CachedSchema, SchemaCache
 
 COMPUTED_TIME = "For a computed time, declare a column such as placed AS to_timestamp(seconds)"
+# DECIMAL(38,9) stands for a decimal without a fixed scale, or with more digits than DuckDB has.
+_UNBOUNDED_TYPES = ("DECIMAL(38,9)", "DATE", "TIMESTAMP", "TIMESTAMP WITH TIME ZONE")
 
 logger = logging.getLogger("moldau.streams")
 
@@ -75,7 +77,7 @@ class DeclaredTable:
         app: TopicReader,
         scalars: Scalars,
         schemas: SchemaCache | None = None,
-        on_rounding: Callable[[str], None] = lambda _column: None,
+        on_rounding: Callable[..., None] = lambda _column, **_options: None,
         captured: FindColumns = lambda _topic, _version: None,
     ) -> None:
         """Validate the statement's columns and options. Raise SqlError if they are not valid.
@@ -112,6 +114,8 @@ class DeclaredTable:
         # change events. Do not assume it for columns from the registry either, where a string field always becomes a
         # TEXT column.
         has_decoded_json = "changes" in self.options or not statement.columns
+        # The user has not chosen the scales of omitted columns, so these are rounded only if no type could be exact.
+        unbounded = self._unbounded_columns() if "changes" in self.options and not stored else set()
         self.rows = SqlRows(
             "Row",
             self.columns,
@@ -121,7 +125,9 @@ class DeclaredTable:
             form=JSON if has_decoded_json else form,
             key_form=self.options.get("key_format", JSON),
             schema=schema,
-            on_rounding=None if self._captured else on_rounding,
+            on_rounding=on_rounding,
+            exact=() if stored else self.columns.keys() - unbounded,
+            unbounded=unbounded,
         )
         self.clock_columns = {column.name.lower() for column in computed if function_name(column.value) == "proctime"}
         self.computed = ComputedColumns(self.rows, scalars, self.clock_columns)
@@ -140,6 +146,18 @@ class DeclaredTable:
             # lists the others, and `FieldEdits` notices when a query begins to read one.
             self.rows.decoded = set(self.rows.significant)
             self.hidden_columns |= {name: self.columns.pop(name) for name in self._captured.added}
+
+    def _unbounded_columns(self) -> set[str]:
+        """Return the columns of a captured table for which the database has values that no type of a program holds.
+
+        The time column is not among them, because a row from the year 9999 would close all windows.
+        """
+        time_column = folded(str(self.options.get("timestamp", "")))
+        return {
+            name
+            for name, kind in self.columns.items()
+            if str(kind).rstrip("[]") in _UNBOUNDED_TYPES and folded(name) != time_column
+        }
 
     def _add_computed(self, computed: list[ColumnDeclaration], order: list[str], scalars: Scalars) -> None:
         """Add the computed columns to `columns`, and sort all columns as in the list of names `order`."""

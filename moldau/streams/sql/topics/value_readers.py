@@ -23,11 +23,11 @@ from moldau.serialization.changes import cell_rules as rules
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType
 from moldau.serialization.changes.column_values import dump_json, key_part, load_json
 from moldau.serialization.changes.payloads import UNREADABLE
-from moldau.serialization.changes.time_types import TIME_UNITS
+from moldau.serialization.changes.time_types import INFINITE_TEXTS, TIME_UNITS
 from moldau.serialization.schemas.values import EPOCH
 from moldau.serialization.structs.shapes import epoch_milliseconds
 from moldau.streams.columnar.serde import named_floats
-from moldau.streams.dsl.values.rounding import TOO_MANY_PLACES
+from moldau.streams.dsl.values.rounding import FINITE_DAYS, NOT_FINITE, TOO_MANY_PLACES
 from moldau.streams.sql.topics.intervals import clock_text, interval_of, parse_interval
 from moldau.streams.sql.values.types import (
     INTEGERS,
@@ -72,15 +72,23 @@ def integer_range(kind: DuckDBPyType) -> range:
 
 
 def value_reader(
-    kind: DuckDBPyType, zone: tzinfo, *, has_json_text: bool = False, on_rounding: OnRounding = None
+    kind: DuckDBPyType,
+    zone: tzinfo,
+    *,
+    has_json_text: bool = False,
+    on_rounding: OnRounding = None,
+    on_infinity: OnRounding = None,
 ) -> ValueReader:
     """Return a function that validates a decoded value and converts it for the SQL type `kind`.
 
     `zone` applies to a TIMESTAMPTZ value that has no time zone. `has_json_text` means that JSON values arrive as
     strings. `on_rounding` is called before a number is rounded to the scale of its DECIMAL, and may raise ValueError.
-    Without that function, such a number is rejected.
+    Without that function, such a number is rejected. `on_infinity` does the same for an infinite date or timestamp,
+    which becomes one of `FINITE_DAYS`.
     """
-    reader_of = partial(value_reader, zone=zone, has_json_text=has_json_text, on_rounding=on_rounding)
+    reader_of = partial(
+        value_reader, zone=zone, has_json_text=has_json_text, on_rounding=on_rounding, on_infinity=on_infinity
+    )
     inner = {name: reader_of(member) for name, member in members(kind).items()}
     if kind.id in LISTS:
         return partial(_list, inner["child"], cast("int | None", dict(kind.children).get("size")))
@@ -88,12 +96,14 @@ def value_reader(
         return partial(read_fields, inner)
     if kind.id == "map":
         return partial(_map, inner)
-    return partial(_json, has_json_text) if is_json(kind) else _scalar_reader(kind, zone, on_rounding)
+    return partial(_json, has_json_text) if is_json(kind) else _scalar_reader(kind, zone, on_rounding, on_infinity)
 
 
-def _scalar_reader(kind: DuckDBPyType, zone: tzinfo, on_rounding: OnRounding) -> ValueReader:
+def _scalar_reader(kind: DuckDBPyType, zone: tzinfo, on_rounding: OnRounding, on_infinity: OnRounding) -> ValueReader:
     """Return the reader for a scalar SQL type, with a fast path for values that need no conversion."""
     read = partial(_scalar, _conversion(kind, zone, on_rounding), str(kind))
+    if kind.id in ("date", *LOCAL_TIMESTAMPS, TIMESTAMPTZ):
+        return partial(_finite_time, read, on_infinity)
     if kind.id in INTEGERS:
         bounds = integer_range(kind)
         low, high = bounds.start, bounds.stop
@@ -192,6 +202,16 @@ def _scalar(convert: Callable[[Any], Any], kind: str, value: Any, types: ColumnT
     except UNREADABLE as error:
         reason = f": {error}" if type(error) is ValueError else ""
         raise ValueError(f"{_shown(value)} does not fit {kind}{reason}") from None
+
+
+def _finite_time(read: ValueReader, on_infinity: OnRounding, value: Any, types: ColumnType) -> Any:
+    """Convert a date or a timestamp with `read`. Replace an infinity, or raise ValueError if that is not allowed."""
+    if type(value) is not str or (name := INFINITE_TEXTS.get(value, value)) not in FINITE_DAYS:
+        return read(value, types)
+    if on_infinity is None:
+        raise ValueError(f"it is {name}, but {NOT_FINITE}")
+    on_infinity()
+    return read(f"{FINITE_DAYS[name]}T00:00:00Z", UNKNOWN_TYPE)
 
 
 def _shown(value: Any) -> str:

@@ -8,6 +8,7 @@ import pytest
 from moldau.streams import App, TestDriver
 from moldau.streams.editing.manifest import decode_manifest
 from moldau.streams.runtime.edits.manifest_topic import encode_manifest
+from tests.support.captured_views import declared_by_capture, put_change
 
 
 def shop(key="", options="", setting="auto"):
@@ -55,3 +56,29 @@ def test_state_of_version_0_4_keeps_rejecting_until_the_setting_allows_rounding(
 def test_stored_manifests_say_whether_the_program_rounds():
     samples = [b'{"version":1}', b'{"sent":[],"version":1}', b'{"sent":[],"version":1,"rejects_rounding":true}']
     assert [decode_manifest(sample).rejects_rounding for sample in samples] == [True, False, True]
+
+
+@pytest.mark.parametrize(
+    ("table", "setting", "row", "fails"),
+    [
+        ("WITH (", "auto", {"net": "0.0000000001", "until": "infinity"}, False),
+        ("WITH (", "reject", {"net": "0.0000000001"}, True),
+        ("WITH (", "reject", {"until": "infinity"}, True),
+        ("WITH (", "auto", {"day": "infinity"}, True),
+        ("WITH (timestamp = 'until', ", "auto", {"until": "infinity"}, True),
+        ("(day DATE PRIMARY KEY, net DECIMAL(38, 9), until TIMESTAMP) WITH (", "auto", {"until": "infinity"}, True),
+    ],
+)
+def test_a_captured_value_is_replaced_only_in_an_ordinary_omitted_column(table, setting, row, fails):
+    app = App("shop")
+    with declared_by_capture({"t": "day DATE, net DECIMAL(38,9), until TIMESTAMP"}):
+        app.sql(f"""
+            CREATE TABLE t {table} changes = 'debezium', dead_letters = 'failed');
+            CREATE MATERIALIZED VIEW copied AS SELECT * FROM t""")
+        app.plan().rounding.setting = setting
+    driver = TestDriver(app)
+    row = {"day": "2024-01-01", "net": "1.5", "until": "2024-01-01T00:00:00Z"} | row
+    put_change(driver, "t", {"day": row["day"]}, row)
+    driver.run()
+    result = len(driver.read("failed")), len(driver.read("copied")), app.plan().rounding.count
+    assert result == ((1, 0, 0) if fails else (0, 1, 2))
