@@ -2,19 +2,30 @@
 
 from __future__ import annotations
 
+import logging
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from moldau.connect.connector import Connector
 from moldau.connect.settings import BadSettings, Setting, checking, collecting, declared, under
+
+logger = logging.getLogger("moldau.connect")
 
 TIME_TRANSFORMS = ("year", "month", "day", "hour")
 CREATED = "moldau.created"  # This table property says that a sink with stable columns has created the table.
 
 _CATALOG = "iceberg.catalog."
 _TABLE_PROPERTIES = "iceberg.tables.auto-create-props."
+_TLS_PROPERTIES = ("cabundle", "client.cert", "client.key")
+_AUTH_TYPES = ("noop", "basic", "oauth2", "google", "entra", "custom")
+# The options of pyiceberg's auth managers that are not text.
+_AUTH_PARSERS: dict[str, Callable[[str], Any]] = {
+    "refresh_margin": int,
+    "expires_in": int,
+    "scopes": lambda text: text.replace(",", " ").split(),
+}
 # Java's tasks commit through a coordinator and a control topic. Ours commit directly, and all new columns are optional.
 _WITHOUT_EFFECT = ("iceberg.control.", "iceberg.kafka.", "iceberg.coordinator.", "iceberg.tables.schema-force-optional")
 _ONLY_APPENDS = "the sink only appends, and stores change events as a history; remove this, or upsert with the SQL sink"
@@ -168,12 +179,16 @@ class IcebergSettings(Connector):
             raise BadSettings({"iceberg.tables": "it must be a namespace and a name, such as lake.logs"})
         if self.catalog_uri is None and self.catalog_type != "glue":
             raise BadSettings({"iceberg.catalog.uri": "set it to a REST catalog's URL, or to sqlite:///catalog.db"})
-        if self._has_sql_catalog and self.creates and self.warehouse is None:
+        if self.has_sql_catalog and self.creates and self.warehouse is None:
             raise BadSettings({"iceberg.catalog.warehouse": "set it to the folder or S3 URL for new tables"})
         with checking("iceberg.tables.default-partition-by"):
             self.partition_rules = _partition_rules(self.partition_by) if self.partition_by else []
         with checking("moldau.column.types"):
             self.column_types = _column_types(self.column_types_text) if self.column_types_text else {}
+        self._nested_properties = {
+            "ssl": _tls_property(under(self._catalog_settings, "ssl.")),
+            "auth": _auth_property(under(self._catalog_settings, "auth.")),
+        }
 
     @property
     def creates_unasked(self) -> bool:
@@ -188,19 +203,54 @@ class IcebergSettings(Connector):
         return self.creates or (self.creates_unasked and CREATED in properties)
 
     @property
-    def _has_sql_catalog(self) -> bool:
+    def has_sql_catalog(self) -> bool:
         return self.catalog_type == "sql" or (self.catalog_uri or "").startswith(("sqlite", "postgresql"))
 
     @property
-    def catalog_properties(self) -> dict[str, str]:
-        """The properties for pyiceberg's catalog."""
-        properties = dict(self._catalog_settings)
-        if self._has_sql_catalog and self.warehouse and ":/" not in self.warehouse:
+    def local_folders(self) -> list[Path]:
+        """The folders of a SQLite catalog and its local warehouse. Other catalogs are not copied with a project."""
+        scheme, _, file = (self.catalog_uri or "").partition(":///")
+        if not scheme.startswith("sqlite"):
+            return []
+        return [Path(file).resolve().parent, Path((self.warehouse or ".").removeprefix("file:")).resolve()]
+
+    @property
+    def catalog_properties(self) -> dict[str, Any]:
+        """The properties for pyiceberg's catalog, which reads `ssl` and `auth` only as nested dictionaries."""
+        properties: dict[str, Any] = dict(self._catalog_settings)
+        properties |= {name: nested for name, nested in self._nested_properties.items() if nested}
+        if self.has_sql_catalog and self.warehouse and ":/" not in self.warehouse:
             # A table stores the paths of its files, and readers have other working directories.
             properties["warehouse"] = f"file://{Path(self.warehouse).resolve()}"
         if "s3.endpoint" in properties and "client.region" not in properties:
             properties.setdefault("s3.region", "us-east-1")  # Without a region, pyiceberg asks AWS about the bucket.
         return properties
+
+
+def _tls_property(given: Mapping[str, str]) -> dict[str, Any]:
+    """Return the catalog's property `ssl` for the settings `ssl.*`. Raise BadSettings if they are incomplete."""
+    for name in sorted(given.keys() - set(_TLS_PROPERTIES)):
+        logger.warning("%sssl.%s has no effect; the TLS settings are %s", _CATALOG, name, ", ".join(_TLS_PROPERTIES))
+    if "client.key" in given and "client.cert" not in given:
+        raise BadSettings({f"{_CATALOG}ssl.client.cert": "set it to the PEM file with the certificate of the key"})
+    nested: dict[str, Any] = {"cabundle": given["cabundle"]} if "cabundle" in given else {}
+    return nested | ({"client": under(given, "client.")} if "client.cert" in given else {})
+
+
+def _auth_property(given: Mapping[str, str]) -> dict[str, Any]:
+    """Return the catalog's property `auth` for the settings `auth.*`. Raise BadSettings if they are not valid."""
+    if not given:
+        return {}
+    kind = given.get("type")
+    if kind not in _AUTH_TYPES:
+        raise BadSettings({f"{_CATALOG}auth.type": f"set it to one of {', '.join(_AUTH_TYPES)}"})
+    if ("impl" in given) != (kind == "custom"):
+        raise BadSettings({f"{_CATALOG}auth.impl": "it names the class for auth.type=custom; set both or neither"})
+    options = {}
+    for name, text in under(given, f"{kind}.").items():
+        with checking(f"{_CATALOG}auth.{kind}.{name}"):
+            options[name] = _AUTH_PARSERS.get(name, str)(text)
+    return {name: given[name] for name in ("type", "impl") if name in given} | {kind: options}
 
 
 def _column_types(text: str) -> dict[str, str]:

@@ -11,12 +11,12 @@ from __future__ import annotations
 
 import logging
 import random
+import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple
 
 from pyiceberg import exceptions
-from pyiceberg.catalog import load_catalog
 from pyiceberg.manifest import DataFile
 from pyiceberg.partitioning import PARTITION_FIELD_ID_START, PartitionField, PartitionSpec
 from pyiceberg.schema import Schema, index_by_id
@@ -24,14 +24,16 @@ from pyiceberg.table import Table, TableProperties
 from pyiceberg.table.snapshots import Snapshot
 from pyiceberg.transforms import parse_transform
 from pyiceberg.types import IcebergType
+from requests.exceptions import HTTPError, SSLError
 from sqlalchemy.exc import OperationalError
 
 from moldau.connect.batching import TargetUnavailable
+from moldau.connect.iceberg.catalog import SinkCatalog
 from moldau.connect.iceberg.deferred_deletes import deferred_deletes
 from moldau.connect.iceberg.history import WRITER, cut_off_snapshots, plan_expiry, retention_property
+from moldau.connect.iceberg.moved_tables import missing_files_error, require_original
 from moldau.connect.iceberg.positions import Positions, as_properties, read_positions
 from moldau.connect.iceberg.settings import IcebergSettings
-from moldau.connect.iceberg.timed_calls import TimedCalls, TimedCatalog
 from moldau.core.base.errors import ConfigError, MoldauError
 
 logger = logging.getLogger("moldau.connect")
@@ -40,15 +42,17 @@ _ATTEMPTS = 5  # After this many conflicts with other writers, the worker waits 
 _TRANSIENT = (
     OSError,
     OperationalError,
+    exceptions.AuthorizationExpiredError,
     exceptions.CommitStateUnknownException,
     exceptions.ServerError,
     exceptions.ServiceUnavailableError,
+    exceptions.TooManyRequestsError,
 )
+_DENIED = (exceptions.UnauthorizedError, exceptions.ForbiddenError, exceptions.OAuthError)
+# A table without this property is merged by Iceberg's Java writers, but not by pyiceberg.
+_MERGES_MANIFESTS = {TableProperties.MANIFEST_MERGE_ENABLED: "true"}
 # Without these properties, each commit would leave one more metadata file, and one more manifest for queries to read.
-_NEW_TABLE = {
-    TableProperties.METADATA_DELETE_AFTER_COMMIT_ENABLED: "true",
-    TableProperties.MANIFEST_MERGE_ENABLED: "true",
-}
+_NEW_TABLE = {TableProperties.METADATA_DELETE_AFTER_COMMIT_ENABLED: "true"} | _MERGES_MANIFESTS
 _BLOCKED = (
     "the expiry of table %s stops at %s. Later snapshots stay too, because a gap in the history is unsafe. "
     "Remove that tag or branch, or let another tool expire the snapshots"
@@ -79,12 +83,21 @@ def translated_errors(table: str) -> Iterator[None]:
         yield
     except exceptions.CommitFailedException as error:
         raise TargetUnavailable(f"another writer has changed table {table}: {error}", random.random()) from error
-    except _TRANSIENT as error:
-        raise TargetUnavailable(f"the catalog or the files of table {table} are unavailable: {error}") from error
-    except (exceptions.UnauthorizedError, exceptions.ForbiddenError, exceptions.OAuthError) as error:
-        raise ConfigError(
-            f"the catalog denies access to table {table} ({error}); check iceberg.catalog.credential or .token"
-        ) from error
+    except (*_TRANSIENT, *_DENIED) as error:
+        if _is_denial(error):
+            raise ConfigError(
+                f"the catalog denies access to table {table} ({error}); check iceberg.catalog.credential, .token or "
+                ".auth.*"
+            ) from error
+        hint = "; check iceberg.catalog.ssl.*" if isinstance(error, SSLError) else ""
+        raise TargetUnavailable(f"the catalog or the files of table {table} are unavailable: {error}{hint}") from error
+
+
+def _is_denial(error: Exception) -> bool:
+    """Return whether the login was rejected. With `auth.type=oauth2`, the token endpoint's HTTPError says so."""
+    if isinstance(error, HTTPError) and error.response is not None:
+        return error.response.status_code in (400, 401, 403)
+    return isinstance(error, _DENIED)
 
 
 class SinkTable:
@@ -96,12 +109,7 @@ class SinkTable:
         self.loaded: Table | None = None
         self._reported_obstacle = ""
         self._has_reported_gap = False
-        calls = TimedCalls(settings.catalog_timeout_ms)
-        try:
-            catalog = calls.call(load_catalog, settings.catalog_name, **settings.catalog_properties)
-        except (ValueError, ImportError, exceptions.NotInstalledError) as error:
-            raise ConfigError(f"the catalog cannot be opened ({error}); check iceberg.catalog.*") from error
-        self.catalog: Any = TimedCatalog(catalog, calls)
+        self.catalog: Any = SinkCatalog(settings)
 
     @property
     def current(self) -> Table:
@@ -115,10 +123,7 @@ class SinkTable:
 
     def refresh(self) -> None:
         """Load the table's latest version. Raise TableChanged if the table was dropped."""
-        latest = None
-        with suppress(exceptions.NoSuchTableError, exceptions.NoSuchNamespaceError):
-            latest = self.catalog.load_table(self._name)
-            latest.catalog = self.catalog  # The table sends its commits there.
+        latest = self._load()
         if self.loaded and (latest is None or latest.metadata.table_uuid != self.loaded.metadata.table_uuid):
             raise TableChanged(f"table {self._name} was dropped; to fill it again, reset the connector's offsets")
         if latest is None and not (self._settings.creates or self._settings.creates_unasked):
@@ -128,6 +133,22 @@ class SinkTable:
         if latest and latest.format_version > 2:
             raise ConfigError(f"table {self._name} has format version {latest.format_version}; use one of version 2")
         self.loaded = latest
+
+    def _load(self) -> Table | None:
+        """Return the table's latest version, or None if there is no table. Raise ConfigError if it was moved."""
+        try:
+            latest: Table = self.catalog.load_table(self._name)
+        except (exceptions.NoSuchTableError, exceptions.NoSuchNamespaceError):
+            return None
+        except FileNotFoundError as error:
+            # Once the task has read the table, a missing file is an outage, such as a lost mount.
+            if self.loaded is None and self._settings.has_sql_catalog:
+                raise missing_files_error(self._name, error) from error
+            raise
+        if self.loaded is None:
+            require_original(self._name, latest.metadata_location, self._settings.local_folders)
+        latest.catalog = self.catalog  # The table sends its commits there.
+        return latest
 
     def create(self, schema: Schema, own_properties: Mapping[str, str]) -> None:
         """Create the table, unless another task has just done so."""
@@ -197,7 +218,7 @@ class SinkTable:
         if not index_by_id(table.schema()).keys() >= set(commit.field_ids):
             raise TableChanged(f"a column of table {self._name} was dropped, so the task reads its records again")
         # pyiceberg would retry on a newer version without the checks above. This changes only our copy of the table.
-        properties = table.properties | {TableProperties.COMMIT_NUM_RETRIES: "0"}
+        properties = _MERGES_MANIFESTS | table.properties | {TableProperties.COMMIT_NUM_RETRIES: "0"}
         table.metadata = table.metadata.model_copy(update={"properties": properties})
         with deferred_deletes(table, leftovers), table.transaction() as transaction:
             with transaction.update_snapshot({WRITER: self._settings.name}).merge_append() as append:
@@ -228,13 +249,32 @@ class SinkTable:
             return 0
         try:
             files = self._metadata_files(expired)
-            table.maintenance.expire_snapshots().by_ids([snapshot.snapshot_id for snapshot in expired]).commit()
-            # The catalog's response says which snapshots remain. It may have kept some of ours.
-            self._delete(files - self._metadata_files(table.snapshots()))
+            try:
+                self._remove_snapshots([snapshot.snapshot_id for snapshot in expired])
+            finally:
+                # The catalog's last response says which snapshots remain. It may have kept some of ours.
+                self._delete(files - self._metadata_files(table.snapshots()))
         except (*_TRANSIENT, exceptions.CommitFailedException, exceptions.RESTError, ValueError) as error:
             logger.warning("old snapshots of table %s could not be removed this time: %.300s", self._name, error)
-            return 0
         return len({each.snapshot_id for each in expired} - {each.snapshot_id for each in table.snapshots()})
+
+    def _remove_snapshots(self, snapshot_ids: list[int]) -> None:
+        """Remove the snapshots at once, or else one by one. Each id must come after those of its ancestors."""
+        table = self.current
+        try:
+            table.maintenance.expire_snapshots().by_ids(snapshot_ids).commit()
+            return
+        except exceptions.RESTError:  # Some catalogs take one snapshot per request, and each has its own error.
+            if len(snapshot_ids) == 1:
+                raise
+        table.refresh()  # The request may have succeeded.
+        # The task reads no records meanwhile, so a long history is left to the next expiries.
+        deadline_s = time.monotonic() + self._settings.catalog_timeout_ms / 1000
+        for snapshot_id in snapshot_ids:
+            if table.snapshot_by_id(snapshot_id):
+                table.maintenance.expire_snapshots().by_id(snapshot_id).commit()
+            if table.snapshot_by_id(snapshot_id) or time.monotonic() > deadline_s:
+                return  # To go on after a snapshot that the catalog has kept would leave a gap.
 
     def report_gap(self) -> None:
         """Warn once if the history seems to have a gap, such as the expiry of version 0.6 could leave."""

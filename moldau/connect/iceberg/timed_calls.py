@@ -38,18 +38,6 @@ class TimedCalls:
         return result.result()
 
 
-class TimedCatalog:
-    """Stands for a pyiceberg catalog, and limits the time of each method call."""
-
-    def __init__(self, catalog: Any, calls: TimedCalls) -> None:
-        self._catalog = catalog
-        self._calls = calls
-
-    def __getattr__(self, name: str) -> Any:
-        member = getattr(self._catalog, name)
-        return partial(self._calls.call, member) if callable(member) else member
-
-
 def _run(work: Callable[[], _T], result: Future[_T]) -> None:
     try:
         result.set_result(work())

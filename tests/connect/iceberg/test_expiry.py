@@ -136,3 +136,22 @@ def test_a_task_warns_of_an_earlier_gap(lake: Lake, caplog: pytest.LogCaptureFix
     lake.table.maintenance.expire_snapshots().by_id(gap).commit()
     lake.sink(ONE_HOUR)
     assert f"may have a gap after snapshot {cut_off}" in caplog.text
+
+
+@pytest.mark.parametrize("removable", [3, 1])
+def test_a_catalog_that_takes_one_snapshot_per_request_loses_the_oldest_first(lake: Lake, removable: int) -> None:
+    def apply_some(apply, left=removable + 1):
+        """Apply the append and some removals, and ignore the next one."""
+        if left:
+            apply()
+            lake.next_commit = lambda later: apply_some(later, left - 1)
+
+    lake.serve_rest()
+    lake.takes_one_snapshot = True
+    sink = lake.sink(ONE_HOUR)
+    old = [append(lake, sink, number) for number in range(3)]
+    lake.next_commit = apply_some
+    last = append_later(lake, sink, 3)
+    assert (history(lake), sink.counts["expired_snapshots"]) == ([*old[removable:], last], removable)
+    assert lake.used_manifests() <= lake.stored_manifests()
+    assert sum("/snap-" in path for path in lake.stored_manifests()) == 4 - removable

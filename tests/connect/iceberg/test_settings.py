@@ -30,6 +30,9 @@ BASE = {"iceberg.tables": "lake.logs", "iceberg.catalog.uri": "sqlite:///catalog
         ("iceberg.tables.default-partition-by", "week(at)", "neither a column"),
         ("iceberg.tables.default-partition-by", "day(at),hour(at)", "only once"),
         ("moldau.column.types", "price:float64", "the types are boolean"),
+        ("iceberg.catalog.auth.basic.username", "lake", "auth.type.*one of"),
+        ("iceberg.catalog.auth.type", "custom", "auth.impl"),
+        ("iceberg.catalog.ssl.client.key", "key.pem", "ssl.client.cert"),
     ],
 )
 def test_bad_settings_get_advice(name: str, value: str, advice: str) -> None:

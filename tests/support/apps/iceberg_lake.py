@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import base64
 import json
+import ssl
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
@@ -24,6 +26,7 @@ from tests.support.brokers.ports import free_port
 TABLE = "lake.logs"
 PLACE = TopicPartition("logs", 0)
 TOKEN = "catalog-token"
+BASIC_LOGIN = "Basic " + base64.b64encode(b"lake:secret").decode()
 
 
 def s3_properties(url: str) -> dict[str, str]:
@@ -52,6 +55,9 @@ class Lake(ExitStack):
         self.now_s = 0.0
         # The REST server calls this instead of applying the next commit. It gets a function that applies the commit.
         self.next_commit: Callable[[Callable[[], Any]], Any] | None = None
+        self.authorization = f"Bearer {TOKEN}"  # the header that the REST server accepts
+        self.failures: list[int] = []  # the statuses with which it answers the next requests
+        self.takes_one_snapshot = False  # whether it rejects a request that removes several snapshots
 
     @property
     def table(self) -> Table:
@@ -84,19 +90,22 @@ class Lake(ExitStack):
         sink.open([TopicPartition("logs", partition)])
         return sink
 
-    def serve_rest(self) -> None:
+    def serve_rest(self, tls: ssl.SSLContext | None = None) -> None:
         """Make later sinks use the catalog through the REST protocol."""
         handler = type("Handler", (_RestHandler,), {"lake": self})
         server = self.enter_context(ThreadingHTTPServer(("127.0.0.1", free_port()), handler))
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         self.callback(server.shutdown)
-        self.settings["iceberg.catalog.uri"] = f"http://127.0.0.1:{server.server_port}"
+        self.settings["iceberg.catalog.uri"] = f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}"
         self.settings["iceberg.catalog.token"] = TOKEN
 
 
 class _RestHandler(BaseHTTPRequestHandler):
     lake: Lake
     statuses = {
+        exceptions.BadRequestError: 400,
         exceptions.UnauthorizedError: 401,
         exceptions.NoSuchTableError: 404,
         exceptions.NoSuchNamespaceError: 404,
@@ -106,8 +115,11 @@ class _RestHandler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        if self.lake.failures:
+            self.send_error(self.lake.failures.pop(0))
+            return
         try:
-            response = self._response(json.loads(body or "{}"))
+            response = self._token() if self.path == "/token" else self._response(json.loads(body or "{}"))
             status = 200
         except tuple(self.statuses) as error:
             status = self.statuses[type(error)]
@@ -119,9 +131,15 @@ class _RestHandler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         self.do_GET()
 
+    def _token(self) -> dict[str, Any]:
+        """Issue the token that is valid now to the client `lake` with the secret `secret`."""
+        if self.headers["Authorization"] != BASIC_LOGIN:
+            raise exceptions.UnauthorizedError
+        return {"access_token": self.lake.authorization.removeprefix("Bearer "), "expires_in": 3600}
+
     def _response(self, request: Any) -> Any:
         catalog = self.lake.catalog
-        if self.headers["Authorization"] != f"Bearer {TOKEN}":
+        if self.headers["Authorization"] != self.lake.authorization:
             raise exceptions.UnauthorizedError
         match self.path.partition("?")[0].split("/")[2:]:
             case ["config"]:
@@ -137,6 +155,9 @@ class _RestHandler(BaseHTTPRequestHandler):
                 catalog.create_table(TABLE, schema, partition_spec=spec, properties=request["properties"])
             case _ if request:
                 commit = CommitTableRequest.model_validate(request)
+                removed = [each for update in request["updates"] for each in update.get("snapshot-ids", ())]
+                if self.lake.takes_one_snapshot and len(removed) > 1:
+                    raise exceptions.BadRequestError
                 hook = self.lake.next_commit or (lambda apply: apply())
                 self.lake.next_commit = None
                 hook(lambda: catalog.commit_table(self.lake.table, commit.requirements, commit.updates))
