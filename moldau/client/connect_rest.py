@@ -46,6 +46,48 @@ class TaskWait(StrEnum):
     REMOTE_STORAGE = "remote_storage"
 
 
+class SnapshotPhase(StrEnum):
+    """How far a capture connector is with a requested snapshot."""
+
+    REQUESTED = "requested"  # stored, but not checked yet
+    QUEUED = "queued"
+    READING = "reading"
+    FINISHED = "finished"
+    FAILED = "failed"
+
+
+class SnapshotStatus(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A requested snapshot of a table. Capture connectors store it in their offsets.
+
+    Attributes:
+        id: The request's id.
+        table: The table's name. Until the request is queued, it is the name that the user gave.
+        state: How far the snapshot is.
+        blocking: Whether the user has asked for a blocking snapshot.
+        namespace: The table's schema or database, once the request is queued.
+        rows: The number of rows that the snapshot has written.
+        message: Why the request has failed, or else a warning.
+        ended_ms: When the request finished or failed, or 0.
+    """
+
+    id: str
+    table: str
+    state: SnapshotPhase
+    blocking: bool = False
+    namespace: str = ""
+    rows: int = 0
+    message: str = ""
+    ended_ms: int = 0
+
+    @property
+    def full_name(self) -> str:
+        return f"{self.namespace}.{self.table}" if self.namespace else self.table
+
+    @property
+    def has_ended(self) -> bool:
+        return self.state in (SnapshotPhase.FINISHED, SnapshotPhase.FAILED)
+
+
 @dataclass(frozen=True, slots=True)
 class TaskStatus:
     """The state of one connector task. `trace` says why the task failed or is waiting."""
@@ -124,6 +166,7 @@ class WorkerClient:
         base = parse_base_url(url, what)
         self.url = base.url
         self.port = base.port
+        self.timeout_s = timeout_s
         self._path = base.path
         tls = trusting(service_cas(settings)) if base.is_https else None
         self._http = HttpClient(base.host, base.port, tls, timeout_s=timeout_s, response_max=RESPONSE_MAX)
@@ -187,6 +230,16 @@ class ConnectClient(WorkerClient):
         Return a description of what the connector does next. Only Moldau's workers support this request.
         """
         return str(self.ask("POST", f"/connectors/{_part(name)}/repair", {"mode": mode})["message"])
+
+    def request_snapshot(self, name: str, table: str, *, blocking: bool = False) -> str:
+        """Ask a capture connector to read a table again, and return the request's id. It needs a Moldau worker."""
+        body = {"table": table, "blocking": blocking}
+        return str(self.ask("POST", f"/connectors/{_part(name)}/snapshots", body)["id"])
+
+    def snapshots(self, name: str) -> list[SnapshotStatus]:
+        """Return the requested snapshots that a connector has stored, oldest first."""
+        listed = self.ask("GET", f"/connectors/{_part(name)}/snapshots")["snapshots"]
+        return msgspec.convert(listed, list[SnapshotStatus])
 
     def plugins(self) -> list[Plugin]:
         rows = self.ask("GET", "/connector-plugins")

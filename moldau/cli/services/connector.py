@@ -21,6 +21,7 @@ from moldau.cli.common.rest_options import (
     rest_options,
     rest_target,
 )
+from moldau.cli.services.connector_snapshot import SnapshotFollower
 from moldau.client.connect_rest import ConnectClient, ConnectorStatus, ConnectRejected, ConnectUnreachable
 from moldau.core.base.documents import load_struct
 from moldau.core.base.text import decode_text
@@ -271,6 +272,32 @@ def repair(client: ConnectClient, name: str, accept_loss: bool, rebuild: bool, y
         effect = "Records may be missing, and stale rows may stay"
     confirm(f"Repair {name}? {effect}.", yes=yes)
     message(client.repair(name, mode))
+
+
+@connector.command()
+@click.argument("name")
+@click.argument("table_name", metavar="TABLE")
+@click.option("--blocking", is_flag=True, help="Read the table in one transaction, while all changes wait.")
+@click.option("--no-wait", is_flag=True, help="Return as soon as the connector has stored the request.")
+@connect_options
+def snapshot(client: ConnectClient, name: str, table_name: str, blocking: bool, no_wait: bool) -> None:
+    """Make a capture connector read a table again, and show the progress. It needs a Moldau worker.
+
+    TABLE is a table's name, with or without its schema, or its topic. Sinks and views get all its rows again, and
+    delete the rows that it no longer has. The snapshot continues if you interrupt this command or restart the worker.
+
+    \b
+    Example:
+      moldau connector snapshot shop public.orders
+    """
+    request_id = client.request_snapshot(name, table_name, blocking=blocking)
+    request = SnapshotFollower(client, name, request_id).follow(to_end=not no_wait)
+    if request.message:
+        message(f"warning: {request.message}")
+    if request.has_ended:
+        message(f"{name} has read {request.full_name} again: {request.rows:,} {'row' if request.rows == 1 else 'rows'}")
+    else:
+        message(f"{name} has stored the request to read {request.full_name} again")
 
 
 def _offsets_in(file: str) -> list[dict[str, Any]]:

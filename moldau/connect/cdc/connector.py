@@ -16,6 +16,7 @@ from typing import ClassVar, TypeVar
 
 from moldau.client.origins.store import captured_derivations
 from moldau.client.views.captured_tables import topic_name
+from moldau.client.connect_rest import SnapshotStatus
 from moldau.connect.cdc.masks import is_mask_setting, mask_rule
 from moldau.connect.cdc.names import Patterns, Selection, TableId
 from moldau.connect.cdc.reread_protocols import Events
@@ -372,6 +373,7 @@ class CaptureSource(SourceConnector):
         if self.binary_mode != "bytes" and self.sends_types_header:
             self.headers += ((BINARY_HEADER, self.binary_mode.encode()),)
         self.history = TableHistory(self)
+        self.snapshot_inbox: Mapping[str, SnapshotStatus] = {}  # new requests for snapshots, by id; the worker sets it
 
     def _placeholder_bytes(self) -> bytes:
         text = self.placeholder

@@ -18,7 +18,7 @@ during the scan, and sinks would keep the changed row even if it no longer exist
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Hashable, Iterable, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, Protocol
 
@@ -28,9 +28,11 @@ from moldau.connect.cdc.connector import CaptureSource
 from moldau.connect.cdc.events import Source, TableEvents
 from moldau.connect.cdc.key_placement import KeyPlacement
 from moldau.connect.cdc.names import Patterns, Selection, TableId
+from moldau.connect.cdc.requested_snapshots import RequestedSnapshots, SnapshotRejected, find_table
 from moldau.connect.cdc.signals import Signal
 from moldau.connect.cdc.stored_state import pack, unpack
 from moldau.connect.records import Position, SourceRecord
+from moldau.core.base.errors import ConfigError
 
 logger = logging.getLogger("moldau.connect")
 
@@ -53,7 +55,7 @@ class TableScan(msgspec.Struct, omit_defaults=True):
     surrogate_key: str | None = None  # a unique column to use instead of the primary key
     after: Key | None = None  # the last key that was read
     last: Key | None = None  # the greatest key when the scan began
-    is_reread: bool = False  # the connector itself asked for the scan, so it must not be skipped
+    is_reread: bool = False  # the scan must not be skipped, so a blocking snapshot replaces it if necessary
     # True if only the connector asked for this scan. False if a user has also requested a snapshot of the table.
     is_repeated: bool = False
     is_new: bool = False  # the table was not captured before
@@ -135,6 +137,10 @@ class IncrementalSnapshot:
         self._former_column_lists = stored.get(_COLUMN_LISTS)
         self._history = connector.history
         self._history.on_altered = self._altered
+        self.requests = RequestedSnapshots(connector.snapshot_inbox, position)
+        self._history.on_begun = self.requests.begun
+        self._history.on_rows = self.requests.count
+        self._history.on_ended = self.requests.ended
         self._placement = KeyPlacement(connector, position)
         self._masks = connector.masks_checksum
         # Skip this warning for offsets of older releases, which do not record the masks.
@@ -155,7 +161,7 @@ class IncrementalSnapshot:
     @property
     def position(self) -> Position:
         """The state of the snapshots. The connector adds these entries to every source offset that it stores."""
-        position = {**self._history.position, **self._placement.position}
+        position = {**self._history.position, **self._placement.position, **self.requests.position}
         if self._packed_tables is not None:
             position[_TABLES] = self._packed_tables
         if self._masks:
@@ -231,21 +237,66 @@ class IncrementalSnapshot:
             return
         connector.counts["rereads"] += 1
         logger.warning("%s reads %s again: %s", connector.name, table, reason)
+        self._read_from_start(table, is_requested=False)
+
+    def _read_from_start(self, table: TableId, *, is_requested: bool, is_blocking: bool = False) -> None:
+        """Queue a snapshot of a whole table, which replaces the table's unfinished scans."""
+        connector = self._connector
         replaced = [scan for scan in self._state.scans if scan.table == table and scan.condition is None]
         self._drop(replaced.__contains__)
-        is_repeated = all(scan.is_repeated or scan.is_carrier for scan in replaced)
+        is_repeated = not is_requested and all(scan.is_repeated or scan.is_carrier for scan in replaced)
         scan = TableScan(table, is_reread=True, is_repeated=is_repeated, is_unannounced=True)
-        if connector.snapshot_select(table) is None:
-            self._history.awaits(table, is_awaited=True)
-            self._queue(scan)
-        else:
+        has_select = connector.snapshot_select(table) is not None
+        if has_select:
             logger.warning(
                 "%s reads %s with your own SELECT, so each unselected column becomes NULL in sinks. If the table has "
                 "such columns, add them to the SELECT, and send a signal for a blocking snapshot",
                 connector.name,
                 table,
             )
+        if has_select or is_blocking:
             self._queue_blocking(scan)
+        else:
+            self._history.awaits(table, is_awaited=True)
+            self._queue(scan)
+
+    def take_requests(self, captured: Collection[TableId], require_readable: Callable[[list[TableId]], None]) -> None:
+        """Queue or reject each snapshot that a user has requested.
+
+        The function `require_readable` raises ConfigError if the database's user may not read the given tables.
+        """
+        connector = self._connector
+        for request in self.requests.unchecked():
+            try:
+                table = find_table(
+                    request.table, captured, lambda table: connector.destinations.route(connector.topic(*table))
+                )
+                require_readable([table])
+                warning = self._check_request(table, is_blocking=request.blocking)
+            except (SnapshotRejected, CannotScan, ConfigError) as error:
+                self.requests.fail(request, str(error))
+            else:
+                self.requests.queued(request, table, warning)
+                self._read_from_start(table, is_requested=True, is_blocking=request.blocking)
+
+    def _check_request(self, table: TableId, *, is_blocking: bool) -> str:
+        """Raise SnapshotRejected if a table cannot be read again. Return a warning if sinks will not delete rows."""
+        connector = self._connector
+        if self._state.paused:
+            raise SnapshotRejected("a signal has paused the connector's snapshots. Send a resume-snapshot signal first")
+        has_key = bool(self._reader.describe(table)[0].key_fields)
+        has_select = connector.snapshot_select(table) is not None
+        if (is_blocking or has_select or not has_key) and not connector.snapshots(table):
+            raise SnapshotRejected("it needs a blocking snapshot. Add it to snapshot.include.collection.list")
+        obstacle = "your own SELECT reads it" if has_select else self._history.removal_obstacle(table)
+        if has_key:
+            return f"sinks and views keep the rows that were removed from {table}: {obstacle}" if obstacle else ""
+        if obstacle := obstacle or (None if connector.rereads else "moldau.reread.enabled is false"):
+            raise SnapshotRejected(
+                f"it has no key, and sinks cannot be told to empty their copies, because {obstacle}. They would hold "
+                "each row twice. Give the table a primary key, or change that setting"
+            )
+        return ""
 
     def is_queued(self, table: TableId) -> bool:
         """Return whether a snapshot of all the table's rows is queued or running."""
@@ -356,6 +407,8 @@ class IncrementalSnapshot:
         after = self._chunk.after
         if scan.is_carrier and rows:
             self._history.sends_row(scan.table)
+        elif rows:
+            self._history.on_rows(scan.table, len(rows))
         if after is None or scan.is_carrier:
             self._finish(scan)
         scan.after = after
@@ -421,7 +474,13 @@ class IncrementalSnapshot:
         """
         carriers = [*self._carriers, *self._history.complete(records)]
         self._carriers = []
-        if self._connector.snapshot_mode != "initial_only":
+        self.requests.settle(self._connector.awaits_snapshot)
+        # Always look for new requests, so that they are stored even while a blocking snapshot delays their check.
+        unchecked = self.requests.unchecked()
+        if self._connector.snapshot_mode == "initial_only":
+            for request in unchecked:
+                self.requests.fail(request, "snapshot.mode is initial_only. Reset the offsets to read all tables again")
+        else:
             for table, reason in self._placement.moved(records):
                 self.reread(table, reason)
         lacking = self._history.lacking_carriers

@@ -94,6 +94,10 @@ class TableHistory:
         self._connector = connector
         self.captured: Callable[[], Iterable[TableId]] = tuple
         self.on_altered: Callable[[TableId], None] = lambda _: None
+        # These report the progress of a table's snapshot. Whoever reads the rows calls `on_rows`.
+        self.on_begun: Callable[[TableId], None] = lambda _: None
+        self.on_rows: Callable[[TableId, int], None] = lambda _table, _rows: None
+        self.on_ended: Callable[[TableId], None] = lambda _: None
         self.has_other_tables = False  # set when a table is added or removed, until the declarations are reviewed
         self.source_types: dict[TableId, dict[str, SourceType]] = {}  # the newest ones, for the declarations
         self.key_fields: dict[str, dict[TableId, list[str]]] = {}  # of all layouts so far, by topic and table
@@ -353,6 +357,7 @@ class TableHistory:
         """
         connector = self._connector
         table = events.table
+        self.on_begun(table)
         if is_new:
             self.repeats(table, is_repeated=False)
         if connector.previewing or (is_new and not connector.destinations.has_records(events.topic)):
@@ -374,6 +379,7 @@ class TableHistory:
 
     def end(self, events: Events, source: Source, *, in_chunks: bool = False) -> None:
         """Record that a table's snapshot ends in the current batch."""
+        self.on_ended(events.table)
         self._described[events.table] = events
         if (repeated := self._entries.get(events.table)) is not None and repeated.is_repeated:
             repeated.is_repeated = False
@@ -532,13 +538,16 @@ class TableHistory:
 
     def _may_remove_rows(self, table: TableId, event: str) -> bool:
         """Return whether sinks may be told to remove a table's obsolete rows. If not, log a warning."""
+        if obstacle := self.removal_obstacle(table):
+            self._warn_of_kept_rows(table, f"{event}, but {obstacle}")
+        return not obstacle
+
+    def removal_obstacle(self, table: TableId) -> str | None:
+        """Return why sinks must not be told to remove a table's obsolete rows, or None if they may."""
         if kept := self._connector.kept_operations:
-            self._warn_of_kept_rows(table, f"{event}, but skipped.operations has {kept[0]}")
-        elif other := self.shared_with(table):
-            self._warn_of_kept_rows(table, f"{event}, but it shares its topic with {other}")
-        else:
-            return True
-        return False
+            return f"skipped.operations has {kept[0]}"
+        other = self.shared_with(table)
+        return None if other is None else f"it shares its topic with {other}"
 
     def shared_with(self, table: TableId) -> TableId | None:
         """Return another captured table that is routed to the same topic, or None."""

@@ -23,6 +23,7 @@ class _AssignedTask:
     task: WorkerTask
     commit_offset: int
     restart_offset: int
+    snapshot_offset: int  # of the last snapshot request that was passed to the task, or was older than the task
     is_source: bool = False  # set when the task first runs
     stopper: threading.Thread | None = None
 
@@ -83,6 +84,7 @@ class AssignedTasks:
                     skipped=view.skipped,
                     errors=view.errors,
                     progress=view.progress,
+                    snapshots=list(view.snapshots),
                 )
                 # Do not report UNASSIGNED, because the other workers would conclude that they may start the task.
                 state = TaskState.RESTARTING if view.state is TaskState.UNASSIGNED else view.state
@@ -126,7 +128,7 @@ class AssignedTasks:
         return status is None or not status.is_held(membership.members - {membership.name})
 
     def _update_one(self, task_id: TaskId, assigned: _AssignedTask, stored: StoredConnector | None) -> None:
-        """Stop the task in the background if it must end or restart. Otherwise pause or resume it."""
+        """Stop the task in the background if it must end or restart. Otherwise pass on its state and requests."""
         if self.stops_sources and assigned.is_source:
             self._sources.add((task_id.connector, assigned.commit_offset))
             stored = None
@@ -145,6 +147,10 @@ class AssignedTasks:
         else:
             assigned.restart_offset = stored.restart_offset
             task.is_paused = stored.state is TaskState.PAUSED
+            for offset, request in stored.snapshot_requests:
+                if offset > assigned.snapshot_offset:
+                    task.snapshot_inbox[request.id] = request
+            assigned.snapshot_offset = stored.snapshot_offset
 
     def _stop(self, assigned: _AssignedTask) -> None:
         late = self._control.stop([assigned.task])
@@ -167,7 +173,8 @@ class AssignedTasks:
             task_id.number,
             lambda _, config: setattr(assigned, "is_source", config.is_source),
         )
-        assigned = self._tasks[task_id] = _AssignedTask(task, stored.commit_offset, stored.restart_offset)
+        assigned = _AssignedTask(task, stored.commit_offset, stored.restart_offset, stored.snapshot_offset)
+        self._tasks[task_id] = assigned
         task.share = stored.shares[task_id.number]
         task.is_paused = stored.state is TaskState.PAUSED
         task.is_still_assigned = is_still_assigned

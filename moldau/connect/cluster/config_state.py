@@ -10,6 +10,7 @@ are extensions, which Kafka Connect skips.
     tasks-fencing-NAME        {"task-count": 2}                               the tasks before that commit are fenced
     restart-connector-NAME    {"include-tasks": true, "only-failed": false}   "moldau.task" selects a single task
     logger-cluster-LOGGER     {"level": "DEBUG"}
+    moldau-snapshot-NAME      {"id": "...", "table": "orders", ...}           for the task that is running now
     moldau-assignment         {"members": {MEMBER: [[NAME, INDEX], ...]}}     "group" names the leader's group
 
 A share is the part of a connector's work that one task does. A connector record may list its secret settings in
@@ -25,6 +26,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from moldau.client.connect_rest import SnapshotStatus
 from moldau.connect.runtime.tasks import TaskState
 from moldau.core.base.decoding import prepared
 
@@ -38,6 +40,7 @@ _TARGETS = {"STARTED": TaskState.RUNNING, "PAUSED": TaskState.PAUSED, "STOPPED":
 _EVERY_TASK = "every"
 _FAILED_TASKS = "failed"
 _NO_TASK = "none"
+_SNAPSHOT_REQUESTS_MAX = 100  # per connector; a running task takes each request at once
 
 TopicRecord = tuple[str, bytes | None]
 
@@ -68,6 +71,8 @@ class StoredConnector:
     # The offset of the last restart request for each target. A target is a task number, "every", "failed" or "none".
     restarts: Mapping[str | int, int] = field(default_factory=dict)
     passwords: Sequence[str] = ()  # the settings that its class declares as secret
+    # The latest requests to read a captured table again, oldest first, each with the offset of its record.
+    snapshot_requests: Sequence[tuple[int, SnapshotStatus]] = ()
 
     @property
     def tasks(self) -> int:
@@ -80,6 +85,10 @@ class StoredConnector:
     @property
     def restart_offset(self) -> int:
         return max(self.restarts.values(), default=-1)
+
+    @property
+    def snapshot_offset(self) -> int:
+        return self.snapshot_requests[-1][0] if self.snapshot_requests else -1
 
     def must_restart(self, number: int, after_offset: int, *, has_failed: bool) -> bool:
         """Return whether a restart request written after `after_offset` applies to task `number`."""
@@ -147,6 +156,10 @@ class ConfigState:
             self._update(name, is_fenced=True)
         elif (name := after("restart-connector-")) and name in self.connectors:
             self._update(name, restarts={**self.connectors[name].restarts, _restarted(value): offset})
+        elif (name := after("moldau-snapshot-")) and name in self.connectors:
+            request = msgspec.convert(value, SnapshotStatus)
+            requests = (*self.connectors[name].snapshot_requests, (offset, request))
+            self._update(name, snapshot_requests=requests[-_SNAPSHOT_REQUESTS_MAX:])
         elif name := after("logger-cluster-"):
             self.levels[name] = offset, str(value["level"])
         elif key == ASSIGNMENT_KEY:
@@ -238,6 +251,10 @@ def fencing_record(name: str, count: int) -> TopicRecord:
 def restart_record(name: str, *, tasks: bool, only_failed: bool, number: int | None = None) -> TopicRecord:
     single = {} if number is None else {_ONE_TASK: number}
     return _record(f"restart-connector-{name}", {"include-tasks": tasks, "only-failed": only_failed, **single})
+
+
+def snapshot_record(name: str, request: SnapshotStatus) -> TopicRecord:
+    return _record(f"moldau-snapshot-{name}", request)
 
 
 def level_record(name: str, level: str) -> TopicRecord:

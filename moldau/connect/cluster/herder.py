@@ -18,6 +18,7 @@ from contextlib import suppress
 from functools import lru_cache
 
 from moldau.client.config import Connection
+from moldau.client.connect_rest import SnapshotStatus
 from moldau.connect.cluster import config_state
 from moldau.connect.cluster.config_state import ConfigState, StoredConnector, TaskId, TopicRecord
 from moldau.connect.cluster.context import ClusterContext
@@ -142,6 +143,10 @@ class ClusterHerder:
         """
         return repair(self._stopped_config(name), self._settings, self._context.connection, mode)
 
+    def request_snapshot(self, name: str, request: SnapshotStatus) -> None:
+        """Write a request for a snapshot to the config topic, where the worker of the connector's task reads it."""
+        self._write_for(name, lambda _: [config_state.snapshot_record(name, request)])
+
     def _stopped_config(self, name: str) -> ConnectorConfig:
         """Return a stopped connector's configuration, once its tasks have ended or are fenced."""
         deadline = time.monotonic() + self._settings.stop_ms / 1000 + _SETTLE_MARGIN_S
@@ -253,6 +258,7 @@ class ClusterHerder:
             details.skipped,
             details.errors,
             details.progress,
+            details.snapshots,
         )
 
 

@@ -17,6 +17,7 @@ from contextlib import suppress
 
 import msgspec
 
+from moldau.client.connect_rest import SnapshotStatus
 from moldau.client.pipeline.model import PipelineError
 from moldau.client.pipeline.reports import TaskProgress
 from moldau.connect.cluster.config_state import TaskId, TopicRecord
@@ -43,6 +44,7 @@ class StatusDetails(msgspec.Struct, frozen=True, omit_defaults=True):
     skipped: int = 0
     errors: list[PipelineError] = []
     progress: TaskProgress = TaskProgress()
+    snapshots: list[SnapshotStatus] = []
 
 
 class Status(msgspec.Struct, frozen=True):

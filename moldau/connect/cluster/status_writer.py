@@ -139,4 +139,6 @@ class StatusWriter:
 
 def _without_activity(status: Status) -> Status:
     """Return the status without its counters and errors, which change all the time."""
-    return structs.replace(status, moldau=structs.replace(status.moldau, records=0, skipped=0, errors=[]))
+    snapshots = [structs.replace(request, rows=0) for request in status.moldau.snapshots]
+    details = structs.replace(status.moldau, records=0, skipped=0, errors=[], snapshots=snapshots)
+    return structs.replace(status, moldau=details)

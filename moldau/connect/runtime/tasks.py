@@ -21,7 +21,7 @@ from copy import copy
 from dataclasses import replace
 from enum import StrEnum
 
-from moldau.client.connect_rest import TaskWait
+from moldau.client.connect_rest import SnapshotStatus, TaskWait
 from moldau.client.diagnostics.permission_check import is_authorization_error
 from moldau.client.errors import Unreachable
 from moldau.client.pipeline.model import PipelineError
@@ -112,6 +112,10 @@ class WorkerTask:
         self.unreadable_inputs: Sequence[str] = ()  # a message for each input that a source cannot read
         self.differences = ""  # describes known differences between a sink's target and its source
         self.cuts_problem = ""  # why a capture connector writes no cuts; it does not affect the task's health
+        # New requests for a capture connector's snapshots, by id. Any thread may add a request. It is removed once a
+        # committed offset records it.
+        self.snapshot_inbox: dict[str, SnapshotStatus] = {}
+        self.snapshots: Sequence[SnapshotStatus] = ()  # the requested snapshots, as of the last commit
         self.records = 0  # the number of records stored in topics or in the target
         self.skipped = 0  # the number of records skipped because of errors.tolerance
         self.recent_errors: deque[PipelineError] = deque(maxlen=RECENT_MAX)  # the errors of skipped records

@@ -7,6 +7,9 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Protocol
 
+from msgspec import structs
+
+from moldau.client.connect_rest import SnapshotStatus
 from moldau.client.pipeline.model import PipelineError
 from moldau.client.pipeline.reports import TaskProgress
 from moldau.connect.connector import Connector, SinkConnector, SourceConnector
@@ -59,6 +62,7 @@ class TaskView:
     skipped: int = 0
     errors: list[PipelineError] = field(default_factory=list)
     progress: TaskProgress = field(default_factory=TaskProgress)
+    snapshots: Sequence[SnapshotStatus] = ()
 
 
 @dataclass(frozen=True)
@@ -108,10 +112,11 @@ def task_view(task: WorkerTask, worker_id: str = "") -> TaskView:
     causes = task.connector.loss_events if isinstance(task.connector, SourceConnector) else {}
     losses = {event: count for event in causes if (count := task.counts[event])}
     errors += [PipelineError(f"{count} {causes[event]} ({event})") for event, count in losses.items()]
+    snapshots = [structs.replace(each, message=task.redactor.without_known(each.message)) for each in task.snapshots]
     state = task.state
     failure = type(task.failure).__name__ if state is TaskState.FAILED else ""
     skipped = task.skipped + sum(losses.values())
-    return TaskView(state, worker_id, task.trace, failure, task.records, skipped, errors, _progress(task))
+    return TaskView(state, worker_id, task.trace, failure, task.records, skipped, errors, _progress(task), snapshots)
 
 
 def _progress(task: WorkerTask) -> TaskProgress:
@@ -186,6 +191,9 @@ class Herder(Protocol):
     def change_offsets(self, name: str, changes: list[ConnectorOffsetChange] | None) -> None: ...
 
     def repair(self, name: str, mode: RepairMode) -> str: ...
+
+    def request_snapshot(self, name: str, request: SnapshotStatus) -> None:
+        """Pass a request to a capture connector's running task. It is lost if the task ends before it stores it."""
 
     def forget_topics(self, name: str) -> None: ...
 

@@ -17,6 +17,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from moldau.client.config import Connection
+from moldau.client.connect_rest import SnapshotStatus
 from moldau.connect.runtime.active_topics import ActiveTopicsFile
 from moldau.connect.runtime.config import ConnectorConfig, validate_config
 from moldau.connect.runtime.connector_file import ConnectorFile, KeptConnector
@@ -278,6 +279,12 @@ class ConnectWorker:
         """Repair a stopped connector whose topics have lost records, and return what it does next."""
         with self._changing:
             return repair(self._stopped_config(name), self.settings, self.connection, mode)
+
+    def request_snapshot(self, name: str, request: SnapshotStatus) -> None:
+        """Pass a request for a snapshot to a capture connector's task. May raise UnknownConnector."""
+        with self._changing:
+            for task in self.get(name).tasks[:1]:
+                task.snapshot_inbox[request.id] = request
 
     def _stopped_config(self, name: str) -> ConnectorConfig:
         """Return a connector's configuration. Raise ConfigError if the connector is not stopped."""

@@ -208,7 +208,7 @@ class Capture:
         """Continue from a stored position, and queue snapshots for tables and columns that are newly captured."""
         settings = self._settings
         self._place = stored_place(position)
-        if _PROGRESS in position and settings.reads_existing_rows:
+        if _PROGRESS in position and (settings.reads_existing_rows or self._incremental.requests.is_reading):
             self._snapshot = Snapshot(settings, self._server, self._catalog, unpack(position[_PROGRESS], Progress))
         elif settings.snapshot_mode == "initial_only":
             return
@@ -374,6 +374,8 @@ class Capture:
         assert self._signals is not None
         for signal in self._signals.poll():
             self._incremental.signal(signal, self._catalog.captured())
+        if self._incremental.requests.unchecked():
+            self._incremental.take_requests(self._catalog.captured(), self._require_readable)
         self._migrations.reached(stream.reached)
         if not settings.once:
             self._migrations.cascades.step()
@@ -393,6 +395,12 @@ class Capture:
         source = source_block(settings, ready[0], time.time_ns() // 1000, *self._place[:2], "incremental")
         self._records += (table.events.read(table.values(cells), source) for table, cells in ready[1])
         return True
+
+    def _require_readable(self, tables: list[TableId]) -> None:
+        """Raise ConfigError if the user may not read one of these tables."""
+        for table in tables:
+            if not self._server.may_read(table, "1"):  # a grant on some of the columns is enough
+                raise ConfigError(f"the connector's user may not read it. Grant the user SELECT on {quoted(*table)}")
 
     def _batch(self, is_urgent: bool) -> SourceBatch | None:
         """Return the buffered records as a batch with the current position, and clear the buffer.

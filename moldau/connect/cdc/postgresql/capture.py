@@ -425,9 +425,12 @@ class Capture:
         self._has_read_chunk = False
         if self._watch.wants_look:
             self._refresh_due_s = min(self._refresh_due_s, time.monotonic() + _LOOK_SOON_S)
-        if decoder.signals or time.monotonic() >= self._refresh_due_s:
+        has_requests = bool(decoder.incremental.requests.unchecked())
+        if decoder.signals or has_requests or time.monotonic() >= self._refresh_due_s:
             with suppress(psycopg.errors.LockNotAvailable):  # if a table is locked, leave it to the next refresh
                 self._refresh()
+                if has_requests:
+                    decoder.incremental.take_requests(self._captured, self._publication.require_readable)
             self._apply(decoder.signals)
         self._compare_tables()
         if heartbeat := self._heartbeats.due():

@@ -308,6 +308,7 @@ class Snapshot:
             if part and mark:
                 records += table.read_records(part, self._provenance._replace(snapshot=mark), self.lsn)
         self._settings.counts["snapshot_rows"] += len(rows)
+        self._settings.history.on_rows(table.id, len(rows))
         return records
 
 

@@ -1,6 +1,6 @@
 """Serves Kafka Connect's REST API, so that tools written for Kafka Connect work unchanged.
 
-Moldau adds `/metrics`, `/activity`, `/connectors/NAME/config/compare` and `/connectors/NAME/repair`. The module
+Moldau adds `/metrics`, `/activity`, and a connector's `config/compare`, `repair` and `snapshots`. The module
 `rest_views` decides what a caller may see, and `readiness` adds `/readyz`.
 """
 
@@ -21,6 +21,7 @@ from moldau.connect.runtime.api import rest_plugins
 from moldau.connect.runtime.api.activity import activity
 from moldau.connect.runtime.api.metrics import worker_metrics
 from moldau.connect.runtime.api.rest_views import shown_config, shown_offsets, shown_trace, visible
+from moldau.connect.runtime.api.snapshots import list_snapshots, request_snapshot
 from moldau.connect.runtime.config import validate_config
 from moldau.connect.runtime.config_files import from_json, texts
 from moldau.connect.runtime.offsets.offset_admin import (
@@ -84,6 +85,7 @@ class RestApi:
             (f"{connector}/tasks/{{task}}/status", self._task_status),
             (f"{connector}/offsets", self._offsets),
             (f"{connector}/topics", self._topics),
+            (f"{connector}/snapshots", self._snapshots),
             ("/connector-plugins", rest_plugins.list_plugins),
             ("/connector-plugins/{plugin}/config", rest_plugins.plugin_config),
             (ACTIVITY_PATH, lambda request: activity(self._views(), request.caller)),
@@ -102,6 +104,7 @@ class RestApi:
             ("PATCH", f"{connector}/offsets", self._patch_offsets),
             ("DELETE", f"{connector}/offsets", lambda request: self._change_offsets(request, None)),
             ("POST", f"{connector}/repair", self._repair),
+            ("POST", f"{connector}/snapshots", self._request_snapshot),
             ("PUT", f"{connector}/topics/reset", self._forget_topics),
             ("GET", "/admin/loggers", self._levels),
             ("GET", "/admin/loggers/{logger}", self._levels),
@@ -353,6 +356,16 @@ class RestApi:
         finally:
             herder.set_state(view.name, state)
         return {"message": outcome if state is TaskState.RUNNING else f"{outcome}. It waits until you resume it"}
+
+    def _request_snapshot(self, request: RestRequest) -> RestResponse:
+        view = self._get(request)
+        return request_snapshot(self._herder(view.name), view, request.json_object())
+
+    def _snapshots(self, request: RestRequest) -> Any:
+        view = self._get(request)
+        if not may_see_details(request.caller):
+            require_cluster(request, AclOperation.DESCRIBE_CONFIGS)
+        return list_snapshots(view)
 
     def _topics(self, request: RestRequest) -> Any:
         view = self._find(request)

@@ -34,6 +34,7 @@ from moldau.client.diagnostics.fatal_errors import unwrap_fatal_errors
 from moldau.client.net.tls_renewal import TlsWatch
 from moldau.client.trace_headers import trace_of, with_trace
 from moldau.connect.cdc.connector import CaptureSource
+from moldau.connect.cdc.requested_snapshots import stored_requests
 from moldau.connect.connector import SourceConnector, StoredStop
 from moldau.connect.destinations import Destinations
 from moldau.connect.records import Partition, Position, Positions, SameKeyRecords, SourceBatch, SourceRecord
@@ -146,6 +147,7 @@ class SourceTask:
             self._open()
             self._check_for_forced_promotion(source)
             positions = self._positions_for(source)
+            self._report_snapshots(source)
             try:
                 source.start(positions)
                 if isinstance(source, CaptureSource) and source.writes_cuts:
@@ -185,6 +187,8 @@ class SourceTask:
             source.resource = self._task.resource
         if type(source).converters is None and source.converters is None:
             source.converters = self._conversion.direct_converters
+        if isinstance(source, CaptureSource):
+            source.snapshot_inbox = self._task.snapshot_inbox
         source.fixed_schemas = self._config.key_converter.fixed_schemas or self._config.value_converter.fixed_schemas
         source.later_removed = self._conversion.chain.removed_by_name
         if isinstance(getattr(source, "destinations", None), Destinations):
@@ -458,6 +462,14 @@ class SourceTask:
         self._commit_offsets()
         source.committed(self._stored.positions)
         self._declare_tables()
+        self._report_snapshots(source)
+
+    def _report_snapshots(self, source: SourceConnector) -> None:
+        """Show the requested snapshots of the committed offset in the task's status."""
+        if isinstance(source, CaptureSource):
+            self._task.snapshots = stored_requests(self._stored.positions.get(source.partition))
+            for request in self._task.snapshots:
+                self._task.snapshot_inbox.pop(request.id, None)
 
     def _commit_offsets(self) -> None:
         """Write the new source offsets, commit them with the produced records, and update the counters."""

@@ -136,6 +136,7 @@ class Snapshot:
         """Return the snapshot's next batch of records, and advance `progress` past them."""
         records: list[SourceRecord] = []
         size = 0
+        unreported = 0  # the rows of the current table that `on_rows` has not counted yet
         row = None
         history = self._settings.history
         try:
@@ -147,10 +148,15 @@ class Snapshot:
                 source = self._source(row.table.table.id, self._marker(row))
                 records.append(row.table.events.read(row.table.values(row.cells), source))
                 size += sum(len(cell) for cell in row.cells if type(cell) in (str, bytes))
+                unreported += 1
                 if self._next is None or self._next.table is not row.table:
+                    history.on_rows(row.table.table.id, unreported)
+                    unreported = 0
                     history.end(row.table.events, source)
         except pymysql.MySQLError as error:
             self._give_way(error)
+        if row is not None and unreported:
+            history.on_rows(row.table.table.id, unreported)
         if self._next is None and not self.needs_new_view:
             records += self._begin_tables(None)
             self.is_done = True
