@@ -8,7 +8,6 @@ import sys
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import closing
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -16,7 +15,6 @@ import click
 from moldau.cli.common.errors import TRACEBACK, CliError, Exit, usage_errors
 from moldau.cli.common.option_kinds import limit_option, repeated_option
 from moldau.cli.common.output import emit_object, message, table
-from moldau.cli.common.platform_socket import DEFAULT_FILE, platforms_in
 from moldau.cli.services.connect_files import connector_option, files_argument, read_connectors
 from moldau.cli.services.connect_preview import validated_connectors
 from moldau.core.base.errors import ConfigError
@@ -107,13 +105,7 @@ def verify(
         checked.problems = list(map(redact, checked.problems))
     emit_object(output, report.as_json(), lambda: _lines(report))
     if report.result is Result.DIFFERENT:
-        steps = verification.repair(settings.client.get("bootstrap.servers"))
-        for platform in platforms_in(Path.cwd()):
-            # Remove -b from the suggested commands. Without -b, a command finds the running platform by itself, and
-            # then also uses the platform's login.
-            if Path(platform.file).name == DEFAULT_FILE:
-                steps = steps.replace(f" -b {platform.addresses['bootstrap']} ", " ")
-        message(f"hint: {steps}")
+        message(f"hint: {verification.repair()}")
         return Exit.ERROR
     return Exit.CHECK_FAILED if report.result is Result.NOT_COMPARED else Exit.OK
 

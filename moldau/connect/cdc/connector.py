@@ -14,9 +14,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import ClassVar, TypeVar
 
+from moldau.client.connect_rest import SnapshotStatus
 from moldau.client.origins.store import captured_derivations
 from moldau.client.views.captured_tables import topic_name
-from moldau.client.connect_rest import SnapshotStatus
 from moldau.connect.cdc.masks import is_mask_setting, mask_rule
 from moldau.connect.cdc.names import Patterns, Selection, TableId
 from moldau.connect.cdc.reread_protocols import Events

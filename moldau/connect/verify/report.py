@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, NamedTuple
 
-from moldau.connect.cdc.names import TableId
 from moldau.connect.verify.suspects import Verdict
 
 
@@ -81,7 +80,6 @@ class TableReport:
 class Report:
     tables: list[TableReport] = field(default_factory=list)
     not_copied: list[str] = field(default_factory=list)  # the captured tables whose records do not reach the sink
-    signal_table: TableId | None = None  # the connector's signal table, if it is configured and exists
 
     @property
     def result(self) -> Result:

@@ -120,12 +120,9 @@ class Verification:
                 checks = [check for check in checks if check.on_servers and check.copy.origins_failed]
         return self._report
 
-    def repair(self, bootstrap: str | None) -> str:
-        """Return instructions for repairing the differences that `run` found.
-
-        `bootstrap` lists the worker's brokers.
-        """
-        return repair_instructions(self._report, self._capture, bootstrap)
+    def repair(self) -> str:
+        """Return instructions for repairing the differences that `run` found."""
+        return repair_instructions(self._report, self._capture)
 
     @contextmanager
     def _reporting(self, report: TableReport) -> Iterator[None]:
@@ -170,9 +167,7 @@ class Verification:
         table.
         """
         feeds: dict[TableName, list[Feed]] = {}
-        tables = self._source.tables()
-        self._report.signal_table = next(filter(self._capture.is_signal_table, tables), None)
-        tables = list(filter(self._capture.captures, tables))
+        tables = list(filter(self._capture.captures, self._source.tables()))
         for table in tables:
             is_selected = not self._selected or self._selected.match(str(table))
             report = TableReport([str(table)])

@@ -187,7 +187,7 @@ def test_the_command_prints_keys_and_the_repair(users: Pair, capsys: pytest.Capt
     users.target("UPDATE users SET name = '' WHERE id = 2")
     code, out, err = command(users, capsys)
     assert (code, out.splitlines()[1].split()) == (1, ["users", "different", "id=2", "name"])
-    assert '{"type": "execute-snapshot", "data": {"data-collections": ["public.users"]}}' in err
+    assert "  moldau connector snapshot capture public.users\n" in err
     code, out, _ = command(users, capsys, "-o", "json")
     [table] = json.loads(out)["tables"]
     assert (code, table["rows"], table["keys"]) == (
