@@ -8,7 +8,9 @@ import pytest
 from moldau.cli.common.masking_options import masking_rules
 from moldau.cli.services.console import _logout_url_max
 from moldau.client.config import Connection
+from moldau.connect.iceberg.sink import IcebergSink
 from moldau.connect.runtime.config import validate_config
+from moldau.connect.runtime.connector_defaults import with_defaults
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.settings import declared
 from moldau.core.base.defaults import NEW_DEFAULTS, SETS, VARIABLE, Part, supplied_settings
@@ -42,10 +44,17 @@ OLD = {
         "moldau.late.records.keep": False,
         "moldau.output.ahead.ms": 1 << 60,
         "moldau.await.old.version": False,
+        "moldau.incomplete.tables": "report",
     },
     "Connector": {"moldau.masks.strict": False},
-    "SinkConnector": {"moldau.revisions": "ignore"},
-    "S3Sink": {"timestamp.extractor": "Wallclock"},
+    "CaptureSource": {"moldau.topics.keep.rows": False},
+    "SinkConnector": {
+        "moldau.revisions": "ignore",
+        "moldau.incomplete.tables": "report",
+        "moldau.declarations": "ignore",
+    },
+    "S3Sink": {"timestamp.extractor": "Wallclock", "moldau.stable.columns": False},
+    "IcebergSink": {"moldau.stable.columns": False},
 }
 PINNED = {
     "": OLD,
@@ -71,10 +80,17 @@ PINNED = {
             "moldau.late.records.keep": True,
             "moldau.output.ahead.ms": 3_600_000,
             "moldau.await.old.version": True,
+            "moldau.incomplete.tables": "stop",
         },
         "Connector": {"moldau.masks.strict": True},
-        "SinkConnector": {"moldau.revisions": "apply"},
-        "S3Sink": {"timestamp.extractor": "Record"},
+        "CaptureSource": {"moldau.topics.keep.rows": True},
+        "SinkConnector": {
+            "moldau.revisions": "apply",
+            "moldau.incomplete.tables": "stop",
+            "moldau.declarations": "apply",
+        },
+        "S3Sink": {"timestamp.extractor": "Record", "moldau.stable.columns": True},
+        "IcebergSink": {"moldau.stable.columns": True},
     },
 }
 
@@ -87,6 +103,11 @@ def effective_settings(name, masks):
     required = {"name": "lake", "connector.class": "S3Sink", "topics": "logs", "s3.bucket.name": "lake"}
     config = validate_config(required, WorkerSettings({}))
     sink = config.make()
+    iceberg = with_defaults(IcebergSink, {"iceberg.tables": "lake.logs", "iceberg.catalog.uri": "sqlite://"}, None)
+    database = dict.fromkeys(["database.hostname", "database.dbname", "database.user", "topic.prefix"], "shop")
+    capture = validate_config(
+        {"name": "shop", "connector.class": "PostgresConnector", **database}, WorkerSettings({})
+    ).make()
     return {
         "broker": broker,
         "SQL port": {"dialect": DEFAULTS["moldau.dialect"]}
@@ -98,7 +119,13 @@ def effective_settings(name, masks):
         },
         "Connector": {"moldau.masks.strict": config.common.has_strict_masks},
         "stream program": {key: getattr(program, row.field) for key, row in table(StreamsConfig).items()},
-        "SinkConnector": {"moldau.revisions": config.common.revisions},
+        "CaptureSource": {"moldau.topics.keep.rows": capture.keeps_topic_rows},
+        "SinkConnector": {
+            "moldau.revisions": config.common.revisions,
+            "moldau.declarations": config.common.declarations,
+            "moldau.incomplete.tables": config.common.incomplete_tables,
+        },
+        "IcebergSink": {"moldau.stable.columns": iceberg.get("moldau.stable.columns") == "true"},
         "S3Sink": {key: sink.settings[key] for key in declared(type(sink))},
     }
 

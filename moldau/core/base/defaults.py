@@ -33,8 +33,10 @@ class Part(StrEnum):
     CONSOLE = "console"
     PROGRAM = "stream program"
     CONNECTOR = "Connector"
+    CAPTURE = "CaptureSource"
     SINK = "SinkConnector"
     S3_SINK = "S3Sink"
+    ICEBERG_SINK = "IcebergSink"
 
 
 class NewDefault(NamedTuple):
@@ -262,6 +264,38 @@ NEW_DEFAULTS = (
     ),
     NewDefault(
         since="0.7",
+        part=Part.CAPTURE,
+        key="moldau.topics.keep.rows",
+        old="false",
+        new="true",
+        why="A table's new topic has unlimited retention, so a view or a replica that is added later has all rows.",
+        existing="Existing topics keep their retention. New topics grow until you limit or compact them.",
+    ),
+    *(
+        NewDefault(
+            since="0.7",
+            part=part,
+            key="moldau.incomplete.tables",
+            old="report",
+            new="stop",
+            why="A view or a replica stops if retention has removed rows of its captured table.",
+            existing="One that has read all records continues. `moldau connector snapshot` repairs one that stops.",
+            needs=(needed,),
+        )
+        for part, needed in ((Part.PROGRAM, STATE), (Part.SINK, "connection.url"))
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.SINK,
+        key="moldau.declarations",
+        old="ignore",
+        new="apply",
+        why="A new SQL sink copies captured tables and views without further settings, and a history has truncates.",
+        existing="An existing SQL sink keeps its modes. Files, HTTP targets and appending indices get truncate events. "
+        "Stored change events omit an unchanged large value instead of having its placeholder.",
+    ),
+    NewDefault(
+        since="0.7",
         part=Part.S3_SINK,
         key="timestamp.extractor",
         old="Wallclock",
@@ -269,6 +303,29 @@ NEW_DEFAULTS = (
         why="A record is stored under its own day and hour, even if the sink is behind or reads a backlog.",
         existing="Stored files stay, and the sink continues at its offsets. A record must have a timestamp.",
         needs=("partitioner.class", "rotate.interval.ms"),
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.S3_SINK,
+        key="moldau.stable.columns",
+        old="false",
+        new="true",
+        why="A column has one type in all Parquet files, and a captured table gets its types, deletes and truncates.",
+        existing="A topic that has files keeps its types. The placeholder of a large value becomes null, and is listed "
+        "in `moldau_unchanged`. If a transform has removed the change event's envelope, it stops the sink.",
+        needs=("format.class",),
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.ICEBERG_SINK,
+        key="moldau.stable.columns",
+        old="false",
+        new="true",
+        why="A missing table is created, a new column keeps later fractions, and a captured table gets its types, "
+        "renames and truncates.",
+        existing="Existing columns keep their types. The placeholder of a large value becomes null, and is listed in "
+        "`moldau_unchanged`. Without the change event's envelope, or if the table cannot get that column, it stops "
+        "the sink.",
     ),
 )
 

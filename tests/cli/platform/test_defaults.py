@@ -39,7 +39,10 @@ oidc-issuer = "https://login.example.org"
 [connectors."lake.eu"]
 transforms = "hide"
 "connector.class" = "S3Sink"
+"format.class" = "ParquetFormat"
 "partitioner.class" = "DailyPartitioner"
+[connectors.shop]
+"connector.class" = "PostgresConnector"
 [streams.jobs]
 app = "jobs:app"
 [streams.views]
@@ -68,7 +71,9 @@ def test_the_printed_settings_keep_every_default_that_the_set_would_change(proje
     assert tomllib.loads(kept)["connectors"]["lake.eu"] == {
         "moldau.masks.strict": False,
         "moldau.revisions": "ignore",
+        "moldau.declarations": "ignore",
         "timestamp.extractor": "Wallclock",
+        "moldau.stable.columns": False,
     }
     text = PROJECT
     for heading, settings in re.findall(r"(\[.*\]\n)([^\[]*)", kept):
@@ -84,7 +89,11 @@ def test_features_that_the_project_does_not_use_are_left_out(project, capsys):
         '[broker]\nconfig = "server.properties"\n[sql]\ndialect = "duckdb"\n[streams.jobs]\napp = "jobs:app"\n'
         '[connect]\n[connectors.lake]\n"connector.class" = "S3Sink"\n'
     )
-    assert changes(capsys) == [("broker", "default.replication.factor"), ("connectors.lake", "moldau.revisions")]
+    assert changes(capsys) == [
+        ("broker", "default.replication.factor"),
+        ("connectors.lake", "moldau.revisions"),
+        ("connectors.lake", "moldau.declarations"),
+    ]
 
 
 def test_only_a_part_with_an_older_set_of_its_own_is_listed_after_the_adoption(project, capsys):
