@@ -17,8 +17,9 @@ from typing import ClassVar, TypeVar
 from moldau.client.connect_rest import SnapshotStatus
 from moldau.client.origins.store import captured_derivations
 from moldau.client.views.captured_tables import topic_name
+from moldau.connect.cdc.gaps import Gaps
 from moldau.connect.cdc.masks import is_mask_setting, mask_rule
-from moldau.connect.cdc.names import Patterns, Selection, TableId
+from moldau.connect.cdc.names import Patterns, Selection, TableId, plain_names
 from moldau.connect.cdc.reread_protocols import Events
 from moldau.connect.cdc.table_rereads import TableHistory
 from moldau.connect.connector import SourceConnector
@@ -307,6 +308,22 @@ class CaptureSource(SourceConnector):
         False,
         doc="Whether a table without rows gets its topic at once, so that SQL has the table.",
     )
+    degrades_with_gaps = Setting(
+        "moldau.gaps.degrade",
+        bool,
+        False,
+        doc="Whether the connector is degraded while an included table is not captured, or lacks a large row. Its "
+        "status names such tables in any case.",
+    )
+    record_bytes_max = Setting(
+        "moldau.record.max.bytes",
+        int,
+        0,
+        least=0,
+        most=60 << 20,
+        doc="The size up to which a topic's limit is raised for a large row. A larger row is left out and reported. "
+        "With 0, or if you set the producer's `max.request.size`, a row that does not fit fails the task.",
+    )
 
     def __init__(self, name: str, settings: Mapping[str, str]) -> None:
         """Parse the capture connector's settings, and report their problems together in one BadSettings."""
@@ -372,8 +389,10 @@ class CaptureSource(SourceConnector):
         self.headers: tuple[tuple[str, bytes | None], ...] = headers if self.extended_headers else ()
         if self.binary_mode != "bytes" and self.sends_types_header:
             self.headers += ((BINARY_HEADER, self.binary_mode.encode()),)
+        self.gaps = Gaps(self.name)
         self.history = TableHistory(self)
         self.snapshot_inbox: Mapping[str, SnapshotStatus] = {}  # new requests for snapshots, by id; the worker sets it
+        self.history.on_read_again = self.gaps.note_snapshot
 
     def _placeholder_bytes(self) -> bytes:
         text = self.placeholder
@@ -466,6 +485,15 @@ class CaptureSource(SourceConnector):
     def captures(self, table: TableId) -> bool:
         """Return whether the include and exclude lists select a table."""
         return self.namespaces.match(table.namespace) and self.tables.match(str(table))
+
+    def named_tables(self, without: Iterable[TableId] = ()) -> list[TableId]:
+        """Return the tables that `table.include.list` names without a pattern, except for those in `without`."""
+        left_out = {str(table).lower() for table in without}
+        named = [TableId(*parts) for parts in plain_names(self.table_include) if len(parts) == 2]
+        return [table for table in named if self.captures(table) and str(table).lower() not in left_out]
+
+    def keep_setup(self, position: Position | None) -> None:
+        """Keep the database objects that a stored offset names, although the connector will start without an offset."""
 
     def describe_table(self, table: TableId) -> Events | None:
         """Return the record builder for a table as the database's catalog shows it, or None if there is none."""

@@ -10,6 +10,7 @@ from moldau.core.base.java_regex import compile_java
 
 # Matches the commas that separate patterns. It skips an escaped comma, and the comma in a quantifier like {1,3}.
 _SEPARATOR = re.compile(r"(?<!\\),(?![0-9]*\})")
+_PLAIN_NAME = re.compile(r"[\w-]+(\\?\.[\w-]+)*")
 
 
 class TableId(NamedTuple):
@@ -57,6 +58,12 @@ class Selection(NamedTuple):
 
     def match(self, name: str) -> bool:
         return self.include.match(name) if self.include else not self.exclude.match(name)
+
+
+def plain_names(listed: str | None) -> list[list[str]]:
+    """Return the literal names in a comma-separated list, and skip the patterns. Each name is split at its dots."""
+    names = filter(_PLAIN_NAME.fullmatch, map(str.strip, (listed or "").split(",")))
+    return [name.replace("\\", "").split(".") for name in names]
 
 
 def in_sequence(steps: Mapping[str, str | None], spare: str) -> Iterator[tuple[str, str | None]]:

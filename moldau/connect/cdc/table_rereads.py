@@ -98,6 +98,7 @@ class TableHistory:
         self.on_begun: Callable[[TableId], None] = lambda _: None
         self.on_rows: Callable[[TableId, int], None] = lambda _table, _rows: None
         self.on_ended: Callable[[TableId], None] = lambda _: None
+        self.on_read_again: Callable[[TableId], None] = lambda _: None  # called when a snapshot of all rows begins
         self.has_other_tables = False  # set when a table is added or removed, until the declarations are reviewed
         self.source_types: dict[TableId, dict[str, SourceType]] = {}  # the newest ones, for the declarations
         self.key_fields: dict[str, dict[TableId, list[str]]] = {}  # of all layouts so far, by topic and table
@@ -358,6 +359,8 @@ class TableHistory:
         connector = self._connector
         table = events.table
         self.on_begun(table)
+        if not is_filtered or connector.snapshot_select(table) is not None:
+            self.on_read_again(table)
         if is_new:
             self.repeats(table, is_repeated=False)
         if connector.previewing or (is_new and not connector.destinations.has_records(events.topic)):

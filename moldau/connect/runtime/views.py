@@ -12,6 +12,7 @@ from msgspec import structs
 from moldau.client.connect_rest import SnapshotStatus
 from moldau.client.pipeline.model import PipelineError
 from moldau.client.pipeline.reports import TaskProgress
+from moldau.connect.cdc.connector import CaptureSource
 from moldau.connect.connector import Connector, SinkConnector, SourceConnector
 from moldau.connect.runtime.offsets.offset_admin import ConnectorOffsetChange
 from moldau.connect.runtime.offsets.repair import RepairMode
@@ -102,9 +103,9 @@ def task_view(task: WorkerTask, worker_id: str = "") -> TaskView:
     if isinstance(task.connector, SourceConnector) and task.connector.wait_reason and _progress(task).stalled_since_ms:
         problems = [task.connector.wait_reason]
     held = [failure.reported for failure in reversed(task.held.failures.values())][:RECENT_MAX]
-    lasting = [
-        PipelineError(printable(text)) for text in (*problems, task.cuts_problem, _metadata_problem(task)) if text
-    ]
+    gaps = task.connector.gaps.texts[:RECENT_MAX] if isinstance(task.connector, CaptureSource) else ()
+    texts = (*problems, *gaps, task.cuts_problem, _metadata_problem(task))
+    lasting = [PipelineError(printable(text)) for text in texts if text]
     errors = [
         replace(error, message=task.redactor.without_known(error.message), origin=task.redactor(error.origin))
         for error in filter(None, [task.fatal_error, task.stall, *held, *lasting, *reversed(task.recent_errors.copy())])
@@ -133,7 +134,13 @@ def _progress(task: WorkerTask) -> TaskProgress:
         lacks_input=is_empty,
         wait=task.wait or "",
         lacks_metadata=bool(_metadata_problem(task)),
+        has_gaps=_has_degrading_gaps(task),
     )
+
+
+def _has_degrading_gaps(task: WorkerTask) -> bool:
+    connector = task.connector
+    return isinstance(connector, CaptureSource) and connector.degrades_with_gaps and bool(connector.gaps.texts)
 
 
 def _metadata_problem(task: WorkerTask) -> str:

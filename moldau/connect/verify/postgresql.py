@@ -16,6 +16,7 @@ from moldau.connect.cdc.postgresql.catalog import StoredTable, read_table
 from moldau.connect.cdc.postgresql.connections import Connection, Connections, RawRow, raw_rows
 from moldau.connect.cdc.postgresql.row_order import relation_sql
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
+from moldau.connect.cdc.postgresql.setup.own_setup import find_setup
 from moldau.connect.cdc.postgresql.source_info import Provenance, source_info
 from moldau.connect.cdc.postgresql.tables import CapturedTable, TableContext
 from moldau.connect.sql.database import SqlTable
@@ -221,6 +222,7 @@ class PostgresSourceDatabase:
         self._session = _SourceSession(settings)
         try:
             with self._session.reading() as connection:
+                find_setup(connection, settings)
                 self._context = TableContext(connection, settings, None)
         except BaseException:
             self.close()

@@ -15,7 +15,7 @@ from moldau.connect.cdc.mysql.connection import DENIED, quoted
 from moldau.connect.cdc.mysql.migrations import Migrations
 from moldau.connect.cdc.mysql.offset_check import ServerHistory
 from moldau.connect.cdc.mysql.offsets import Place, stored_place
-from moldau.connect.cdc.mysql.rights import Rights, named_tables
+from moldau.connect.cdc.mysql.rights import Rights
 from moldau.connect.cdc.mysql.schema_changes import schema_change
 from moldau.connect.cdc.mysql.server import Server
 from moldau.connect.cdc.mysql.settings import BinlogSettings
@@ -40,6 +40,10 @@ _SERVER_CHECK_S = 5.0
 _TABLE_CHECK_S = 30.0  # the interval between table checks; it is long because listing many tables is slow
 _BUSY_S = 0.05  # the maximum time for collecting a batch while changes keep arriving
 _CHUNK_WAIT_S = 0.01
+_NOT_LISTED = (
+    "the user sees no such table. It may be a view, or was dropped or renamed. Correct table.include.list, or grant "
+    "SELECT on the table"
+)
 
 
 class Capture:
@@ -82,6 +86,8 @@ class Capture:
             is_repeated |= NEEDS_SNAPSHOT in (position or {})
             resumed = None if position is None or is_repeated or _is_unfinished_by_debezium(position) else position
             self._require_capturable(tables, resumed)
+            settings.gaps.load(position)
+            self._note_gaps(tables)
             settings.history.load(position, self._catalog.captured)
             self._incremental = IncrementalSnapshot(settings, self._chunks, position)
             self._migrations = Migrations(settings, self._catalog, self._incremental, position)
@@ -108,7 +114,7 @@ class Capture:
         server = self._server
         require_setup(settings, server, tables)
         require_complete_binlog(server, tables, has_offset=resumed is not None)
-        added = [*tables, *named_tables(settings)]
+        added = [*tables, *settings.named_tables()]
         if resumed is not None and _PROGRESS not in resumed:
             added = settings.added_since(resumed.get(_LISTS, self._lists), added)
         self._rights = Rights(settings, server, resumed)
@@ -116,6 +122,10 @@ class Capture:
         if not tables:
             logger.warning("%s: the include and exclude lists select no table that exists", settings.name)
         self._table_check_due_s = time.monotonic() + _TABLE_CHECK_S
+
+    def _note_gaps(self, tables: list[TableId]) -> None:
+        """Report the tables that `table.include.list` names, and that are not among the captured `tables`."""
+        self._settings.gaps.note_tables(tables, dict.fromkeys(self._settings.named_tables(without=tables), _NOT_LISTED))
 
     def _read_newly_readable(self, tables: list[TableId]) -> None:
         """Queue a snapshot of each table for which the user has been granted more rights since the last check."""
@@ -129,9 +139,13 @@ class Capture:
             return
         self._server_check_due_s = now_s + _SERVER_CHECK_S
         tables = []
-        if now_s >= self._table_check_due_s and (self._rights.position or any(self._server.log_filters())):
+        may_have_gaps = self._settings.named_tables() or self._settings.gaps.texts
+        if now_s >= self._table_check_due_s and (
+            may_have_gaps or self._rights.position or any(self._server.log_filters())
+        ):
             self._table_check_due_s, tables = now_s + _TABLE_CHECK_S, self._catalog.captured()
             self._read_newly_readable(tables)
+            self._note_gaps(tables)
         require_complete_binlog(self._server, tables, has_offset=True)
         self._server_history.require_unbroken(self._place, stream.reached)
 

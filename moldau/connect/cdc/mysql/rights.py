@@ -10,7 +10,6 @@ makes another table readable, the connector takes a snapshot of that table.
 from __future__ import annotations
 
 import logging
-import re
 from collections.abc import Iterable, Sequence
 
 import msgspec
@@ -18,7 +17,7 @@ import msgspec
 from moldau.connect.cdc.mysql.connection import quoted
 from moldau.connect.cdc.mysql.server import Server
 from moldau.connect.cdc.mysql.settings import BinlogSettings
-from moldau.connect.cdc.names import TableId
+from moldau.connect.cdc.names import TableId, plain_names
 from moldau.connect.cdc.stored_state import pack, unpack
 from moldau.connect.records import Position
 from moldau.core.base.errors import ConfigError
@@ -29,7 +28,6 @@ _READABLE = "moldau_readable"
 # A name that no table or database has. The server checks privileges before it looks for a table. The error from
 # selecting this name therefore shows whether the user has a database-wide or global privilege.
 _ABSENT = "moldau no such name"
-_PLAIN_NAME = re.compile(r"[\w-]+(\\?\.[\w-]+)*")
 
 
 class _Readable(msgspec.Struct, omit_defaults=True):
@@ -62,8 +60,7 @@ class Rights:
         server = self._server
         if not settings.reads_existing_rows or server.may_read(TableId(_ABSENT, _ABSENT)):
             return
-        visible = {str(table).lower() for table in tables}
-        hidden = [table for table in named_tables(settings) if str(table).lower() not in visible]
+        hidden = settings.named_tables(without=tables)
         denied = [table for table in hidden if _needs_rows(settings, table) and not server.may_read(table)]
         denied += [table for table in tables if _needs_rows(settings, table) and self._lacks_columns(table)]
         if required := sorted(set(denied).intersection(added)):
@@ -92,11 +89,11 @@ class Rights:
         if server.may_read(table):
             return False
         if settings.column_include:
-            named = [parts[2] for parts in _plain_names(settings.column_include) if _is_column_of(table, parts)]
+            named = [parts[2] for parts in plain_names(settings.column_include) if _is_column_of(table, parts)]
             return not all(server.may_read(table, quoted(column)) for column in named)
         if not settings.column_exclude:
             return True
-        excluded = _plain_names(settings.column_exclude)
+        excluded = plain_names(settings.column_exclude)
         return _are_plain_names(settings.column_exclude) and not any(_is_column_of(table, name) for name in excluded)
 
     def newly_readable(self, tables: Sequence[TableId]) -> list[TableId]:
@@ -153,21 +150,9 @@ def require_readable(settings: BinlogSettings, server: Server, table: TableId, u
         )
 
 
-def named_tables(settings: BinlogSettings) -> list[TableId]:
-    """Return the captured tables that `table.include.list` names literally, without a pattern."""
-    tables = [TableId(*parts) for parts in _plain_names(settings.table_include) if len(parts) == 2]
-    return list(filter(settings.captures, tables))
-
-
-def _plain_names(listed: str | None) -> list[list[str]]:
-    """Return the literal names in a comma-separated list, and skip the patterns. Each name is split at its dots."""
-    names = filter(_PLAIN_NAME.fullmatch, map(str.strip, (listed or "").split(",")))
-    return [name.replace("\\", "").split(".") for name in names]
-
-
 def _are_plain_names(listed: str | None) -> bool:
     """Return whether a comma-separated list has only literal names and no patterns."""
-    return listed is not None and len(_plain_names(listed)) == listed.count(",") + 1
+    return listed is not None and len(plain_names(listed)) == listed.count(",") + 1
 
 
 def _is_column_of(table: TableId, parts: list[str]) -> bool:

@@ -16,6 +16,7 @@ from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.postgresql.catalog import may_be_renamed, read_table
 from moldau.connect.cdc.postgresql.changes import ChangeDecoder
 from moldau.connect.cdc.postgresql.connections import Connection, Connections
+from moldau.connect.cdc.postgresql.migrations.uncaptured import uncaptured_tables
 from moldau.connect.cdc.postgresql.offset_check import History
 from moldau.connect.cdc.postgresql.pgoutput import parse_lsn
 from moldau.connect.cdc.postgresql.position import PendingTable, StreamPlace, from_position, to_position
@@ -23,6 +24,7 @@ from moldau.connect.cdc.postgresql.replication import ReplicationStream
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.cdc.postgresql.setup.hazards import check_for_pooler, synchronous_standby_warning
 from moldau.connect.cdc.postgresql.setup.identity_trigger import IdentityTrigger
+from moldau.connect.cdc.postgresql.setup.own_setup import choose_setup, find_setup, setup_position, warn_of_idle_slot
 from moldau.connect.cdc.postgresql.setup.publication import Publication
 from moldau.connect.cdc.postgresql.slot import LOG_END, SlotMonitor, create_slot
 from moldau.connect.cdc.postgresql.snapshot import Snapshot, SnapshotOutdated
@@ -69,13 +71,22 @@ class Capture:
         self._has_taken_last_reads = False
         self._quiet_commit_due_s = self._refresh_due_s = 0.0
 
-    def start(self, position: Position | None) -> None:
-        """Connect, check the stored position and prepare the publication. Then resume, or begin anew."""
+    def start(self, position: Position | None, earlier: Position | None) -> None:
+        """Connect, check the stored position and prepare the publication. Then resume, or begin anew.
+
+        `earlier` is a stored position that must not be resumed. Only its slot and publication are kept.
+        """
         settings = self._settings
+        if not settings.previewing:
+            choose_setup(settings, position or earlier)
         if settings.plugin != "pgoutput":
             logger.warning("%s uses pgoutput instead of %s; the records are the same", settings.name, settings.plugin)
         check_for_pooler(self.connections, settings, streams=self._streams)
         self._connection, self._owner = take_over(self.connections, settings, position)
+        if settings.previewing:
+            find_setup(self._connection, settings)
+        elif position is None:
+            warn_of_idle_slot(self._connection, settings)
         self._history = History(self.connections, self._connection, settings)
         self._trigger = IdentityTrigger(self._connection, settings, position)
         self._publication = Publication(self._connection, settings, self._trigger)
@@ -89,10 +100,11 @@ class Capture:
         self._context = TableContext(self._connection, settings, None if place is None else position)
         self._watch = self._context.watch
         settings.history.load(position, lambda: self._captured)
+        settings.gaps.load(position)
         has_new_lists = place is None or (position or {}).get("moldau_lists") != self._lists
         if self._streams:
             self._captured = self._publication.prepare(
-                self._watch.oids, strict=has_new_lists, is_resumed=place is not None
+                self._watch.oids, strict=has_new_lists, is_resumed=place is not None, horizon=self._watch.horizon
             )
             self._monitor = SlotMonitor(self.connections, settings, lambda: self._stream)
         else:
@@ -105,7 +117,7 @@ class Capture:
         else:
             self._resume(place, position, has_new_lists)
         if self._streams:
-            self._watch.look(self._captured, self._decoder.chunks.log_end)
+            self._look()
         self._refresh_due_s = time.monotonic() + settings.refresh_ms / 1000
         self._end = self._decoder.chunks.log_end() if settings.once and self._streams else 0
 
@@ -185,6 +197,7 @@ class Capture:
                         "earlier rows; to read them, send an execute-snapshot signal"
                     )
                 continue
+            self._watch.include_generated(table)
             stored = read_table(self._connection, table, settings.publication)
             if self._streams and stored and stored.facts.row_key and settings.snapshot_select(table) is None:
                 self._publication.require_readable([table])
@@ -274,7 +287,7 @@ class Capture:
         fields = to_position(self._decoder.place, self._pending, self._lists)
         fields |= {**self._owner, **self._history.position(self._decoder.place)}
         fields |= self._decoder.hidden_keys.position
-        fields |= self._trigger.position
+        fields |= {**self._trigger.position, **setup_position(self._settings)}
         return {**fields, **self._watch.position, **self._decoder.incremental.position, **self._signal_topic.position}
 
     def _step(self, wait_s: float) -> list[SourceRecord]:
@@ -319,7 +332,14 @@ class Capture:
         self._captured = self._publication.prepare(self._watch.oids, strict=False)
         self._warn_of_synchronous_standby()
         self._note_tables(has_new_lists=False)
+        self._look()
+
+    def _look(self) -> None:
+        """Check the catalog for migrations, and report the included tables that are not captured."""
+        settings = self._settings
         self._watch.look(self._captured, self._decoder.chunks.log_end)
+        reasons = uncaptured_tables(self._connection, settings, self._captured, self._watch.names)
+        settings.gaps.note_tables(self._captured, reasons | self._publication.unpublished)
 
     def _compare_tables(self) -> None:
         """Queue snapshots of the tables whose rows may have changed without events."""

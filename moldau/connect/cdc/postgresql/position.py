@@ -12,6 +12,7 @@ The offset has Debezium's fields, so Moldau and Debezium can each continue from 
     moldau_lists        a checksum of the lists that select tables; only Moldau's offsets have it
     moldau_log          which server's log the offset belongs to (offset_check.py)
     moldau_owner        the connector's id (takeover.py)
+    moldau_setup        the slot and publication of a connector with a setup of its own (setup/own_setup.py)
     moldau_trigger      present if the connector creates the event trigger by default (setup/identity_trigger.py)
 """
 

@@ -86,6 +86,13 @@ class PostgresSettings(CaptureSource):
         doc="pgoutput is always used: it is built into PostgreSQL and gives the same records. A connector that used "
         "another plugin needs a new slot.",
     )
+    wants_own_setup = Setting(
+        "moldau.own.setup",
+        bool,
+        False,
+        doc="Whether a connector without offsets gets its own slot and publication, publishes partitions under their "
+        "table's name, and includes unknown types. It keeps the setup of its first start. Other settings win.",
+    )
     slot = Setting("slot.name", str, "debezium", doc="The replication slot. Each connector needs its own.")
     slot_failover = Setting(
         "slot.failover", bool, False, doc="Whether a new slot is synchronized to standbys. It needs PostgreSQL 17."
@@ -125,8 +132,8 @@ class PostgresSettings(CaptureSource):
         "moldau.event.trigger.enabled",
         bool,
         None,
-        doc="Whether an event trigger keeps new keyless tables writable under FOR ALL TABLES. By default, a new "
-        "connector creates it, and a connector from an earlier release keeps what it has.",
+        doc="Whether an event trigger keeps tables without a key writable. By default, a new connector creates it, and "
+        "a connector from an earlier release keeps what it has.",
     )
     schema_include = Setting("schema.include.list", str, None, doc="Regular expressions of the schemas to capture.")
     schema_exclude = Setting("schema.exclude.list", str, None, doc="Regular expressions of the schemas to leave out.")
@@ -229,6 +236,7 @@ class PostgresSettings(CaptureSource):
 
     def check(self) -> None:
         super().check()
+        self.has_own_setup = False
         if not re.fullmatch(r"[a-z0-9_]{1,63}", self.slot):
             self._problems["slot.name"] = "a slot's name must be 1 to 63 lower-case letters, digits and underscores"
         if not 0 < len(self.publication.encode()) < 64:
@@ -239,6 +247,24 @@ class PostgresSettings(CaptureSource):
         self._identities: list[_IdentityRule] = self._parsed(
             "replica.identity.autoset.values", self._identity_rules, []
         )
+
+    def use_own_setup(self, slot: str, publication: str) -> None:
+        """Apply the defaults of `moldau.own.setup`, with these names. Settings that the user has given stay."""
+        own: dict[str, object] = {
+            "slot.name": slot,
+            "publish.via.partition.root": True,
+            "include.unknown.datatypes": True,
+        }
+        if self.publication_mode in ("all_tables", "filtered"):  # in the other modes, the user manages the publication
+            own["publication.name"] = publication
+        self.settings = {**self.settings, **{name: value for name, value in own.items() if name not in self._given}}
+        self.has_own_setup = True
+
+    @property
+    def guards_publication(self) -> bool:
+        """Whether a new publication lists only the captured tables that stay writable, instead of altering others."""
+        is_chosen = "publication.autocreate.mode" in self._given
+        return self.has_own_setup and (self.publication_mode == "filtered" or not is_chosen)
 
     def _identity_rules(self) -> list[_IdentityRule]:
         rules = []

@@ -89,7 +89,8 @@ def why_lost(slot: Slot | None, lsn: int, *, is_ours: bool) -> str | None:
     if (slot.confirmed if is_ours else slot.restart) > lsn:
         return (
             f"is at {format_lsn(slot.confirmed)}, after the stored offset {format_lsn(lsn)}: the slot was created "
-            "again, another client has read from it, or the broker was restored from a backup"
+            "again, another client has read from it, or the broker was restored from a backup. If two connectors "
+            "share this slot, first give this one its own slot.name, or each repair will stop the other connector"
         )
     return None
 

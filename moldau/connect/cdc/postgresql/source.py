@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.cdc.reread_protocols import Events
-from moldau.connect.records import Positions, SourceBatch
+from moldau.connect.records import Position, Positions, SourceBatch
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.extras import install_command
 
@@ -21,6 +21,10 @@ class PostgresSource(PostgresSettings):
     unfinished_fields = ("moldau_commit", "moldau_snapshot")
     reread_fields = ("moldau_incremental", "moldau_hidden_keys")
     _capture: Capture | None = None
+    _earlier: Position | None = None  # an offset that is not resumed, but still names the slot
+
+    def keep_setup(self, position: Position | None) -> None:
+        self._earlier = position
 
     def start(self, positions: Positions) -> None:
         try:
@@ -28,7 +32,7 @@ class PostgresSource(PostgresSettings):
         except ImportError as missing:
             raise ConfigError(f"PostgreSQL needs psycopg: {install_command('postgres')}") from missing
         self._capture = Capture(self)
-        self._capture.start(positions.get(self.partition))
+        self._capture.start(positions.get(self.partition), self._earlier)
 
     def poll(self, wait_s: float) -> SourceBatch | None:
         assert self._capture is not None

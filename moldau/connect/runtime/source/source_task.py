@@ -46,10 +46,12 @@ from moldau.connect.runtime.origin_writer import declare_bookkeeping
 from moldau.connect.runtime.outage import RegistryOutage
 from moldau.connect.runtime.source import stored_stop
 from moldau.connect.runtime.source.cuts import CutTracker, prepare_cut_topic
+from moldau.connect.runtime.source.large_records import LargeRecords
 from moldau.connect.runtime.source.source_conversion import SourceConversion
 from moldau.connect.runtime.source.source_origins import SourceOrigins
 from moldau.connect.runtime.source.table_declarations import TableDeclarations
 from moldau.connect.runtime.source.topic_creation import TopicCreation
+from moldau.connect.runtime.source.topic_size_limit import DEFAULT_BYTES
 from moldau.connect.runtime.source.worker_destinations import WorkerDestinations
 from moldau.connect.runtime.tasks import ClientsOutdated, ConnectorTaskFailed, TaskFenced, TaskState, WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
@@ -131,6 +133,8 @@ class SourceTask:
         self._certificates = TlsWatch({**connection.settings, **config.client})
         self._cuts: CutTracker | None = None
         self._declarations: TableDeclarations | None = None
+        self._large_records: LargeRecords | None = None
+        self._producer_bytes = 0  # the size limit that large rows need, or 0 for the producer's own limit
         self._is_whole = True  # whether the produced records end between two database transactions
         self._producer: Producer
 
@@ -195,6 +199,12 @@ class SourceTask:
             vars(source)["destinations"] = self._destinations
         if self._batch_bytes is not None:
             source.record_bytes = self._batch_bytes - _ENVELOPE_BYTES
+        # A user who sets the producer's limit also manages the limits of the topics.
+        has_own_limit = "message.max.bytes" in {**self._connection.settings, **self._config.client}
+        if isinstance(source, CaptureSource) and source.record_bytes_max and not has_own_limit:
+            admin = self._connection.with_settings(self._config.admin_client)
+            self._large_records = LargeRecords(source, admin, self._new_topics)
+            self._producer_bytes = max(source.record_bytes_max, DEFAULT_BYTES)
 
     def _check_denied_topics(self, source: SourceConnector) -> None:
         """Raise KafkaException with advice while the source may not write a topic that has rejected its records.
@@ -257,6 +267,8 @@ class SourceTask:
         if not source.starts_anew_after_stop:
             raise stop
         logger.warning("%s starts anew, because its stored offsets are invalid: %s", self._config.name, stop)
+        if isinstance(source, CaptureSource):
+            source.keep_setup(self._stored.positions.get(source.partition))
         return Positions()
 
     def _store_stop(self, source: SourceConnector, stop: StoredStop) -> None:
@@ -312,6 +324,8 @@ class SourceTask:
             "queue.buffering.max.messages": 1_000_000,
             "queue.buffering.max.kbytes": 65_536,
         }
+        if self._producer_bytes:
+            settings["message.max.bytes"] = self._producer_bytes
         if self._transactional:
             settings["transactional.id"] = self._transactional_id
             settings["transaction.timeout.ms"] = TRANSACTION_TIMEOUT_MS
@@ -411,7 +425,6 @@ class SourceTask:
 
     def _take(self, source: SourceConnector, batch: SourceBatch) -> bool:
         """Convert and produce a batch. Return False if the task is stopped while it waits for the registry."""
-        key, value = self._stored.record(batch.partition, batch.position)
         self._place = batch.partition, batch.position
         records = self._converted(source, batch.records)
         if records is None:
@@ -425,12 +438,18 @@ class SourceTask:
             self._new_topics.ensure_tables(topic for own, topic in tables if topic == self._destinations.route(own))
         self._new_topics.ensure(_topics(records))
         self._origins.before_write(source, routes)
+        if self._large_records is not None:
+            records = self._large_records.fitting(records)
+        position = batch.position
+        if isinstance(source, CaptureSource) and source.gaps.position:
+            position = {**(position or {}), **source.gaps.position}
+        key, value = self._stored.record(batch.partition, position)
         self._begin()
         if self._tracer is None or not records:
             self._produce(records)
         else:
             self._trace(self._tracer, records)
-        self._new[key] = (batch.partition, batch.position, value)
+        self._new[key] = (batch.partition, position, value)
         if self._cuts is not None and isinstance(source, CaptureSource):
             self._is_whole = source.is_between_transactions(batch.position)
             self._cuts.is_rereading = source.is_rereading(batch.position)

@@ -150,3 +150,14 @@ def test_rights_on_the_captured_columns_suffice_with_schema_changes(limited):
     limited.settings |= {"include.schema.changes": "true", "column.exclude.list": "shop.b.n"}
     limited.run()
     assert rows_of_b(limited) == [(1,)]
+
+
+def test_a_named_table_that_is_not_captured_is_reported(mariadb_capture: MySqlCapture) -> None:
+    capture = mariadb_capture
+    capture.settings |= {"table.include.list": "shop.a,shop.b,shop.other.*"}
+    capture.sql("CREATE TABLE a (id int PRIMARY KEY)", "CREATE VIEW b AS SELECT id FROM a")
+    capture.run()
+    assert [text.split(",")[0] for text in capture.source.gaps.texts] == ["shop.b is not captured"]
+    capture.sql("DROP VIEW b", "CREATE TABLE b (id int PRIMARY KEY)")
+    capture.run()
+    assert not capture.source.gaps.texts

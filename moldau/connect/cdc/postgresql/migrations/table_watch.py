@@ -65,7 +65,7 @@ from moldau.connect.cdc.postgresql.migrations.layouts import (
 )
 from moldau.connect.cdc.postgresql.migrations.storage_probes import has_streamed_rows, is_empty
 from moldau.connect.cdc.postgresql.migrations.table_state import Observation, Shape, TableState, observe, read_shapes
-from moldau.connect.cdc.postgresql.migrations.uncaptured import UncapturedTables
+from moldau.connect.cdc.postgresql.migrations.uncaptured import report_gone
 from moldau.connect.cdc.postgresql.pgoutput import Relation
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.cdc.stored_state import pack, unpack
@@ -121,7 +121,6 @@ class TableWatch:
         """Restore the tables' states from the stored position."""
         self._connection = connection
         self._settings = settings
-        self._uncaptured = UncapturedTables(connection, settings)
         position = position or {}
         stored = unpack(position[_TABLES], _Stored) if _TABLES in position else _Stored()
         self._entries = {entry.table: entry for entry in stored.entries}
@@ -192,6 +191,16 @@ class TableWatch:
     def oids(self) -> set[int]:
         """The oids of the tables that were captured at the last catalog check."""
         return {_oid(entry) for entry in self._entries.values() if not entry.is_gone}
+
+    @property
+    def names(self) -> dict[int, TableId]:
+        """The name under which each table was last captured, by oid, even if it is not captured now."""
+        return {_oid(entry): table for table, entry in self._entries.items()}
+
+    @property
+    def horizon(self) -> int | None:
+        """All transactions before this id had ended at the last catalog check. It is None before the first check."""
+        return self._horizon
 
     def knows(self, table: TableId) -> bool:
         """Return whether a table was captured before. If so, `compare` decides whether it must be read again."""
@@ -271,7 +280,6 @@ class TableWatch:
         if self._look is not None:
             return
         horizon, observed = self._observe(captured)
-        self._uncaptured.report_unlogged(observed.values())
         tables: dict[TableId, Observation | None] = dict.fromkeys(absent)
         for table, observation in observed.items():
             entry = self._entries.get(table)
@@ -327,6 +335,8 @@ class TableWatch:
                 self._retire(table)
                 continue
             had_namesake = self._had_namesake(table)
+            if table not in self._entries:
+                self.include_generated(table)
             entry = self._changing(table)
             try:
                 reason = _NAMESAKE if had_namesake else entry.doubt or self._difference(entry, observation)
@@ -414,7 +424,7 @@ class TableWatch:
     def _retire(self, table: TableId) -> None:
         """Mark a table as no longer captured. Only the last `moldau.former.tables.max` such tables are remembered."""
         entry = self._changing(table)
-        self._uncaptured.report_gone(table, _oid(entry))
+        report_gone(self._connection, self._settings, table, _oid(entry))
         del self._entries[table]  # reinsert the entry at the end, so that the oldest entries come first
         self._entries[table] = _Entry(
             table, layout=entry.layout, doubt=_RETURNED, generated=entry.generated, is_gone=True
@@ -466,6 +476,7 @@ class TableWatch:
         table = relation.table
         oid = relation.oid
         names = [column.name for column in relation.columns]
+        is_new = table not in self._entries
         if self._had_namesake(table):
             self.doubt(table, _NAMESAKE)
         entry = self._entries.get(table) or _Entry(table)
@@ -495,6 +506,8 @@ class TableWatch:
             if present is not None:
                 self._drop_generated(table, [name for name in entry.generated if name not in facts.columns], lsn)
             self._use(table, Layout(oid, columns, key_numbers, is_guessed, kinds_of(relation.columns)), lsn)
+            if is_new:
+                self.include_generated(table)
         unsent = present.unsent if present else []
         generated = [column for column in facts.columns.values() if column.is_generated and column.number in unsent]
         return facts_then._replace(unsent=generated)
@@ -503,6 +516,11 @@ class TableWatch:
         """Return the generated columns to add to a table's streamed changes, so that they match its snapshot."""
         entry = self._entries.get(table)
         return entry.generated if entry is not None and self._settings.completes_changes else ()
+
+    def include_generated(self, table: TableId) -> None:
+        """Give the records of a newly captured table all of its generated columns. Call it before the first record."""
+        self._changing(table)
+        self._add_generated(table, after=0)
 
     def sent_generated(self, table: TableId, columns: list[str]) -> None:
         """Note that a blocking snapshot has sent these generated columns.

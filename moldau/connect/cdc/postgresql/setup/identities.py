@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Collection, Sequence
 
 import psycopg
 from psycopg import sql
@@ -19,6 +20,7 @@ _FIRST_COLUMN = "SELECT quote_ident(attname) FROM pg_attribute WHERE attrelid = 
 _UNUSED_INDEX = """
 SELECT FROM pg_index JOIN pg_class ON oid = indexrelid WHERE indrelid = %s AND relname = %s::name AND NOT indisreplident
 """
+_CREATED_SINCE = "SELECT attrelid FROM pg_attribute WHERE attname = 'ctid' AND age(xmin) BETWEEN 0 AND age(%s::xid)"
 _REJECTED = (psycopg.errors.InvalidColumnReference, psycopg.errors.ObjectNotInPrerequisiteState)
 
 
@@ -36,6 +38,24 @@ class Identities:
         # The oids of the tables for which setting REPLICA IDENTITY FULL has failed. They are not retried, because each
         # attempt locks the table.
         self._impossible: set[int] = set()
+        self._seen: set[int] | None = None  # the tables at the last call of `spare_existing`
+        self._new: set[int] = set()  # the tables that have had no identity since they were created
+
+    def spare_existing(self, tables: Sequence[Table], earlier: Collection[int], horizon: int | None) -> None:
+        """Allow REPLICA IDENTITY FULL only for tables that are created without a key after the connector's first start.
+
+        Args:
+            tables: All tables of the database.
+            earlier: The oids of the tables that were captured so far.
+            horizon: The oldest running transaction at the last catalog check, or None at the first start.
+        """
+        keyless = {table.oid for table in tables if not table.has_identity and table.identity == "d"}
+        if self._seen is not None:
+            self._new |= keyless - self._seen
+        elif horizon is not None:
+            self._new = {oid for (oid,) in self._connection.execute(_CREATED_SINCE, [str(horizon)])} - {*earlier}
+        self._new &= keyless
+        self._seen = {table.oid for table in tables}
 
     def differs(self, table: Table, kind: str, index: str | None) -> bool:
         """Return whether a table's replica identity differs from the wanted `kind` and `index`.
@@ -69,6 +89,7 @@ class Identities:
     def may_set_full(self, table: Table) -> bool:
         """Return whether a table has no replica identity, and the connector may try to set it to FULL."""
         is_allowed = self._settings.sets_full_identity and self._settings.wanted_identity(table.id) is None
+        is_allowed = is_allowed and (self._seen is None or table.oid in self._new)
         return is_allowed and not (table.has_identity or VIRTUAL in table.generated or table.oid in self._impossible)
 
     def set_full(self, table: Table) -> None:

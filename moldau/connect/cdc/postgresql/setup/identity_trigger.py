@@ -23,8 +23,8 @@ logger = logging.getLogger("moldau.connect")
 
 _IS_DEFAULT = "moldau_trigger"
 # pg_restore has no option that skips an event trigger, so the dump's table of contents is filtered.
-_RESTORE = (
-    "pg_restore -l DUMP | grep -vE ' (moldau_capture|moldau_replica_identity) |[0-9-] PUBLICATION ' > restore.list "
+RESTORE = (
+    "pg_restore -l DUMP | grep -vE ' moldau_(capture|guard|replica_identity) |[0-9-] PUBLICATION ' > restore.list "
     "&& pg_restore -L restore.list -d DATABASE DUMP"
 )
 _IS_ENABLED = "SELECT evtenabled <> 'D' FROM pg_event_trigger WHERE evtname = 'moldau_replica_identity'"
@@ -108,5 +108,5 @@ class IdentityTrigger:
                 "publication from a dump. To restore as another user, leave out the trigger and all publications: "
                 "%s",
                 settings.name,
-                _RESTORE,
+                RESTORE,
             )

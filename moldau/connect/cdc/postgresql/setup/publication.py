@@ -7,6 +7,9 @@ A table may lose its replica identity later. The connector repairs this only if 
 connector. If the table is captured, it gets REPLICA IDENTITY FULL. If it is not captured, it is removed from the
 publication.
 
+A *guarded* publication never changes the identity of a table that already exists. It lists the captured tables that
+stay writable, and the others are reported. An event trigger removes a table that loses its identity.
+
 Many methods return *steps*: SQL statements that the connector could not run, and that are left to the administrator.
 """
 
@@ -27,10 +30,11 @@ from moldau.connect.cdc.postgresql.catalog import GENERATED_SINCE
 from moldau.connect.cdc.postgresql.connections import Connection
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.cdc.postgresql.setup import repairs
+from moldau.connect.cdc.postgresql.setup.guard_trigger import guard_publications
 from moldau.connect.cdc.postgresql.setup.identities import Identities
 from moldau.connect.cdc.postgresql.setup.identity_trigger import IdentityTrigger
 from moldau.connect.cdc.postgresql.setup.key_checks import KeyChecks
-from moldau.connect.cdc.postgresql.setup.repairs import MANAGED, REPLACES_ALL
+from moldau.connect.cdc.postgresql.setup.repairs import GUARDED, MANAGED, REPLACES_ALL
 from moldau.connect.cdc.postgresql.setup.setup_runner import IN_USE, SetupRunner
 from moldau.connect.cdc.postgresql.setup.table_checks import (
     STORED,
@@ -81,6 +85,10 @@ class _Existing(NamedTuple):
         return (self.comment or "").startswith((MANAGED, _FILTERED))
 
     @property
+    def is_guarded(self) -> bool:
+        return self.comment == GUARDED
+
+    @property
     def replaces_all(self) -> bool:
         """Whether this publication was created to replace an earlier publication FOR ALL TABLES.
 
@@ -107,6 +115,7 @@ class Publication:
         self._known: set[TableId] | None = None  # the tables that were published after the last `prepare`
         # Whether the publication was FOR ALL TABLES at the start or at the end of the last `prepare`.
         self.has_all_tables = False
+        self.unpublished: dict[TableId, str] = {}  # why each included table was left out by the last `prepare`
         if self._version < _OLDEST_SERVER:
             raise ConfigError("change data capture needs PostgreSQL 13 or later")
 
@@ -147,13 +156,16 @@ class Publication:
         read = [table for table in list_tables(self._connection) if table.id in tables]
         self._require(read_rights(read, self._settings, self._user))
 
-    def prepare(self, earlier: Collection[int], *, strict: bool, is_resumed: bool = False) -> list[TableId]:
+    def prepare(
+        self, earlier: Collection[int], *, strict: bool, is_resumed: bool = False, horizon: int | None = None
+    ) -> list[TableId]:
         """Create, repair or extend the publication, and return the captured tables.
 
         Args:
             earlier: The oids of the tables that were captured so far.
             strict: Whether a selected table that cannot be captured raises ConfigError. Otherwise it is logged.
             is_resumed: Whether a stored offset is resumed. Problems that have done no harm yet are then only logged.
+            horizon: At a start, the oldest running transaction at the previous run's last catalog check.
 
         Raises:
             ConfigError: The setup is incomplete. Even without `strict`, this is raised if records would lack a part of
@@ -169,6 +181,8 @@ class Publication:
         if settings.identity_values and not steps:
             steps += self._set_identities(tables, existing)
             tables = list_tables(self._connection)
+        if existing.is_guarded if existing else settings.guards_publication:
+            self._identities.spare_existing(tables, earlier, horizon)
         wanted = self._wanted(tables, via_root)
         published = self._published()
         known = {*published} if self._known is None else self._known & {*published}
@@ -210,6 +224,9 @@ class Publication:
             self.has_all_tables = had_all_tables or existing.has_all_tables
             if self._known is None and existing.has_all_tables and existing.is_created_by_connector:
                 self._trigger.keep_tables_writable()
+            if self._known is None and existing.is_guarded:
+                guard_publications(self._connection, settings)
+            self.unpublished = self._why_unpublished(existing, wanted, tables, published)
             has_updates = existing.needs_identity
             has_generated = bool(existing.has_generated)
             checks = KeyChecks(self._connection, settings, has_updates=has_updates, has_generated=has_generated)
@@ -225,6 +242,24 @@ class Publication:
         if strict and not via_root:
             self._check_partitions(tables, wanted)
         return [table.id for table in captured]
+
+    def _why_unpublished(
+        self, existing: _Existing, wanted: Sequence[Table], tables: Sequence[Table], published: _Published
+    ) -> dict[TableId, str]:
+        """Return why each included table is not in the publication, with the statement that repairs this."""
+        settings = self._settings
+        # Without an include list, a publication that the user manages says which tables are included.
+        if not (self._is_ours(existing) or settings.table_include):
+            return {}
+        reasons = {}
+        for table in wanted:
+            if table.id in published or not settings.captures(table.id):
+                continue
+            fixes = self._identity_fixes(_with_partitions([table], tables)) if existing.needs_identity else []
+            why = "it has no usable key or replica identity" if fixes else "the publication lacks it"
+            step = fixes[0] if fixes else f"ALTER PUBLICATION {self._name} ADD TABLE {listed([table])};"
+            reasons[table.id] = f"{why}. Run: {step}"
+        return reasons
 
     def _require_hidden_in_partitions(self, captured: Sequence[Table], tables: Sequence[Table]) -> None:
         """Raise ConfigError if a column is masked or excluded for a partitioned table, but not for its partitions."""
@@ -249,7 +284,7 @@ class Publication:
         """Give REPLICA IDENTITY FULL to captured tables without a key. Return whether there were any such tables."""
         if not existing.is_created_by_connector or not existing.needs_identity:
             return False
-        members = [table for table in wanted if table.id in published or existing.replaces_all]
+        members = [table for table in wanted if table.id in published or existing.replaces_all or existing.is_guarded]
         keyless = list(filter(self._identities.may_set_full, _with_partitions(members, tables)))
         for table in keyless:
             self._prepare_for_full(table, existing)
@@ -306,6 +341,8 @@ class Publication:
         """Return the SQL statements that repair captured tables after they were removed from the publication."""
         existing = self._existing() if missing else None
         if existing is None or not existing.is_created_by_connector or not existing.needs_identity:
+            return []
+        if existing.is_guarded:  # the other tables go on, and the status reports the lost ones
             return []
         lost = [table for table in missing if table.oid in earlier or existing.replaces_all]
         leaves = _with_partitions(lost, tables)
@@ -386,7 +423,9 @@ class Publication:
         Return the statements left to the administrator.
         """
         settings = self._settings
-        mode = self._settings.publication_mode
+        mode = "guarded" if settings.guards_publication else settings.publication_mode
+        if mode == "guarded":
+            members = self._writable(members, tables)
         # Wait for a running pg_restore. It drops the publication at its start, and creates it again at its end.
         if self._connection.execute(_RESTORES).rowcount:
             raise ConnectionError(f"pg_restore is running in {settings.database}; the task continues when it has ended")
@@ -401,7 +440,7 @@ class Publication:
             statement += f" FOR TABLE {listed(members)}"
         options = ["publish_via_partition_root = true"] * settings.via_root + [WITH_GENERATED] * has_generated
         statement += f" WITH ({', '.join(options)});" if options else ";"
-        if comment := {"all_tables": MANAGED, "filtered": _FILTERED}.get(mode):
+        if comment := {"all_tables": MANAGED, "filtered": _FILTERED, "guarded": GUARDED}.get(mode):
             statement += f" COMMENT ON PUBLICATION {self._name} IS '{comment}';"
         return [*fixes, *self._runner.run(statement, may_run=may_run and not fixes and mode != "disabled")]
 
@@ -424,14 +463,20 @@ class Publication:
         if not missing:
             return []
         leaves = _with_partitions(missing, tables) if existing.needs_identity else []
-        steps = self._identity_fixes(leaves)
-        unsafe = [table for table in leaves if identity_fix(table, self._version)]
-        affected = {oid for table in unsafe for oid in (table.oid, table.root)}
-        if added := [table for table in missing if table.oid not in affected or not may_run]:
+        steps = [] if existing.is_guarded else self._identity_fixes(leaves)
+        # The administrator runs the fixes first, so the statement for the administrator may list all tables.
+        adds_all = not existing.needs_identity or (bool(steps) and not may_run)
+        if added := missing if adds_all else self._writable(missing, tables):
             statement = f"ALTER PUBLICATION {self._name} ADD TABLE {listed(added)};"
             with suppress(psycopg.errors.UndefinedTable):  # a table was just dropped; the next refresh adds the others
                 steps += self._runner.run(statement, may_run=may_run)
         return steps
+
+    def _writable(self, members: Sequence[Table], tables: Sequence[Table]) -> list[Table]:
+        """Return those of `members` that would still accept UPDATE and DELETE if they were published."""
+        unsafe = [table for table in _with_partitions(members, tables) if identity_fix(table, self._version)]
+        affected = {oid for table in unsafe for oid in (table.oid, table.root)}
+        return [table for table in members if table.oid not in affected]
 
     def _unwritable(self, existing: _Existing, tables: Sequence[Table], published: _Published) -> list[Table]:
         """Return the published tables that currently reject UPDATE and DELETE."""

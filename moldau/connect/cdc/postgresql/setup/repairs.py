@@ -13,6 +13,7 @@ from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.cdc.postgresql.setup.table_checks import Table, listed
 
 MANAGED = "Moldau adds the captured tables to this publication"
+GUARDED = f"{MANAGED}, while they stay writable"
 REPLACES_ALL = "It replaces one FOR ALL TABLES"
 
 _DEFINITION = """

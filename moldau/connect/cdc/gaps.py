@@ -1,0 +1,65 @@
+"""Keeps track of what a capture connector's topics lack, for the connector's status.
+
+A *gap* is an included table that is not captured, or a table whose topic lacks a row.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Mapping, Sequence
+
+from moldau.connect.cdc.names import TableId
+from moldau.connect.cdc.stored_state import pack, unpack
+from moldau.connect.records import Position
+
+logger = logging.getLogger("moldau.connect")
+
+_FIELD = "moldau_lost_rows"
+
+
+class Gaps:
+    """The gaps of one connector. Other threads may read `texts`."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._uncaptured: list[str] = []
+        self._lost_rows: dict[TableId, str] = {}
+        self.texts: Sequence[str] = ()  # a message for each gap
+        # The fields for the source offset. Only lost rows are stored, because the database does not show them.
+        self.position: Position = {}
+
+    def load(self, position: Position | None) -> None:
+        """Restore the tables with lost rows from a stored offset."""
+        if position is not None and _FIELD in position:
+            self._lost_rows = dict(unpack(position[_FIELD], list[tuple[TableId, str]]))
+            self._publish()
+
+    def note_tables(self, captured: Collection[TableId], uncaptured: Mapping[TableId, str]) -> None:
+        """Note which tables are captured now. `uncaptured` has the reason for each other table that is included."""
+        self._uncaptured = [f"{table} is not captured, because {why}" for table, why in sorted(uncaptured.items())]
+        self._lost_rows = {table: why for table, why in self._lost_rows.items() if table in captured}
+        self._publish()
+
+    def note_lost_row(self, table: TableId, why: str) -> None:
+        """Note that a row's record was left out. The gap stays until the table is read again."""
+        self._lost_rows.setdefault(table, why)
+        self._publish()
+
+    def note_snapshot(self, table: TableId) -> None:
+        """Note that all rows of a table are being read again."""
+        if self._lost_rows.pop(table, None):
+            self._publish()
+
+    def _publish(self) -> None:
+        """Update the messages and the offset's fields, and log each new gap."""
+        lost = [
+            f"the topic of {table} lacks a change, because {why}. Then run `moldau connector snapshot {self._name} "
+            f"{table}`"
+            for table, why in self._lost_rows.items()
+        ]
+        known = set(self.texts)
+        self.texts = [*lost, *self._uncaptured]
+        self.position = {_FIELD: pack(list(self._lost_rows.items()))} if lost else {}
+        for text in self.texts:
+            if text not in known:
+                logger.warning("%s: %s", self._name, text)
