@@ -15,6 +15,7 @@ from typing import Any
 
 from sqlalchemy.types import TypeEngine
 
+from moldau.connect.sql.mysql.exact_json import ExactJson, with_exact_numbers
 from moldau.connect.sql.precision import fits_scale, require_fit, require_type_keeps
 from moldau.connect.sql.values import ColumnKind, abbreviate_value, convert, kind_of
 
@@ -50,6 +51,8 @@ def fitted(declared: str, type_: TypeEngine[Any], values: Sequence[Any]) -> Sequ
     require_type_keeps(declared, type_, values)
     if (fits := _test(declared, name, type_)) is not None:
         require_fit(declared, fits, values)
+    if name == "json":  # only MySQL has this type; MariaDB stores the text
+        return [with_exact_numbers(value) if type(value) is str else value for value in values]
     return values
 
 
@@ -121,6 +124,10 @@ def literal(value: Any) -> str:
         return str(value)
     if value is None:
         return "NULL"
+    if isinstance(value, ExactJson):
+        # MySQL reads a long literal without an exponent as a DECIMAL.
+        decimals = (f"{literal(path)}, {number:f}" for path, number in value.decimals)
+        return f"JSON_REPLACE(CAST({literal(str(value))} AS JSON), {', '.join(decimals)})"
     if isinstance(value, datetime):
         return f"'{value.astimezone(UTC).replace(tzinfo=None) if value.tzinfo else value}'"
     if isinstance(value, date | time):

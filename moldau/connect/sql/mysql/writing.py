@@ -22,6 +22,7 @@ from sqlalchemy.dialects import mysql
 from sqlalchemy.types import TypeEngine
 
 from moldau.connect.sql.database import Database, Rows, SqlTable, TableChanged, TableName, TableTraits
+from moldau.connect.sql.mysql.exact_json import ExactJson
 from moldau.connect.sql.mysql.literals import fitted, literal
 
 _STATEMENT_BYTES = 1 << 20  # larger statements are no faster
@@ -312,9 +313,12 @@ class MySQLWrites(Database):
     def delete_one(self, table: SqlTable, columns: Sequence[str], row: Sequence[Any]) -> bool:
         """Delete one row that has exactly these values. Return whether there was such a row."""
         same = []
-        for column, name, value in zip(columns, map(self.quote, columns), map(literal, row), strict=True):
+        for column, name, given in zip(columns, map(self.quote, columns), row, strict=True):
             type_ = table.columns[column]
-            if isinstance(type_, sa.JSON):
+            value = literal(given)
+            if isinstance(given, ExactJson):  # an earlier release has stored the rounded numbers
+                same.append(f"({name} <=> {value} OR {name} <=> CAST({literal(str(given))} AS JSON))")
+            elif isinstance(type_, sa.JSON):
                 same.append(f"{name} <=> CAST({value} AS JSON)")
             elif isinstance(type_, sa.REAL):
                 same.append(f"{name} <=> CAST({value} AS FLOAT)")

@@ -83,3 +83,16 @@ def test_1970_for_a_zero_date_stops_the_sink_and_null_does_not(pair_of: PairOf, 
     pair.copy()
     assert rows(pair, "SELECT a::text, b FROM t") == [(stored, None)]
     assert pair.differences() == []
+
+
+@pytest.mark.external
+def test_a_decimal_inside_json_keeps_its_digits_in_mysql(pair_of: PairOf) -> None:
+    pair = pair_of("mysql", "mysql")
+    long = "12345678901234567890.123456789"
+    document = f"""JSON_OBJECT('a''"', JSON_ARRAY(0.1e0, {long}), 'b', -{"9" * 30}, 'c', '{long}', 'd', 1e30)"""
+    pair.source("CREATE TABLE t (id int PRIMARY KEY, j json)")
+    pair.source(f"INSERT INTO t VALUES (1, {document}), (2, CAST({long} AS JSON))")
+    pair.copy()
+    copied = f"""{{"b": -{"9" * 30}, "c": "{long}", "d": 1e30, "a'\\"": [0.1, {long}]}}"""
+    assert rows(pair, "SELECT CAST(j AS CHAR) FROM t ORDER BY id") == [(copied,), (long,)]
+    assert pair.differences() == []
