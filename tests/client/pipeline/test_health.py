@@ -153,6 +153,7 @@ CASES = {
         lambda t: connector("source", TaskProgress(lacks_metadata=True)),
         {0: "degraded"},
     ),
+    "a table is not captured": (lambda t: connector("source", TaskProgress(has_gaps=True)), {0: "degraded"}),
     "a source hangs": (lambda t: connector("source", TaskProgress(7)), BLOCKED),
     "a source polls slowly": (lambda t: connector("source", TaskProgress(t // 8)), OK),
     "a source skips records": (lambda t: connector("source", TaskProgress(), skipped=t), OK | {1: "degraded"}),

@@ -132,6 +132,7 @@ def test_a_table_that_never_had_a_row_exists(shop, ports, request, is_mysql):
     follow(shop, ports, statements)
 
 
+@pytest.mark.old_defaults
 def test_an_empty_table_gets_a_topic_only_on_request(shop, cluster, caplog):
     admin = Admin(cluster)
     shop.capture("CREATE TABLE t (id int PRIMARY KEY)")

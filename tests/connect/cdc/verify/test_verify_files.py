@@ -165,6 +165,7 @@ def test_what_cannot_be_compared_is_named(users: Pair, capture: dict, sink: dict
 
 
 def test_a_column_that_records_lack_keeps_a_table_from_being_equal(users: Pair) -> None:
+    users.capture["include.unknown.datatypes"] = "false"
     users.source("ALTER TABLE users ADD position pg_lsn")
     users.copy()
     assert "public.users.position" in users.verify().tables[0].problems[0]

@@ -51,7 +51,7 @@ def uncaptured_tables(
         if kind == "r" and is_unlogged and (settings.captures(table) or names[root] in captured):
             unlogged += 1
             reasons[table] = (
-                f"{table} is unlogged, so PostgreSQL sends none of its changes. Exclude it, or run: "
+                f"{table} is unlogged, so PostgreSQL sends none of its changes. To capture the table, run: "
                 f"ALTER TABLE {sql.Identifier(*table).as_string(connection)} SET LOGGED;"
             )
         elif kind in _WITHOUT_LOG and (is_named or names[root] in captured):
