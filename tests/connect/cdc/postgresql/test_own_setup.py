@@ -90,6 +90,9 @@ def test_a_connector_with_offsets_keeps_its_setup_whatever_the_setting_says(sour
 def test_the_stored_names_are_read(source):
     run = started(source, TABLE, {"slot.name": "s", "publication.name": "p"})
     assert run.position["moldau_setup"] == '["s","p"]'
+    compared = PostgresSource("test", run.settings)
+    PostgresSourceDatabase(compared).close()
+    assert compared.includes_unknown
     run.settings = dict(source.settings)
     source.run("DELETE FROM t")
     assert summary(run.catch_up()) == [("d", 1), (None, 1)]
@@ -171,6 +174,18 @@ def test_a_virtual_column_in_a_full_identity_leaves_the_table_writable(source):
     source.run("ALTER TABLE t ADD w int GENERATED ALWAYS AS (v) VIRTUAL; UPDATE t SET v = 3")
     run.catch_up()
     assert "virtual generated column" in gaps(run)
+
+
+def test_an_owner_who_is_no_superuser_needs_no_setting(source, caplog):
+    source.run("CREATE ROLE app LOGIN REPLICATION", "GRANT CREATE ON DATABASE postgres TO app")
+    source.run("GRANT USAGE ON SCHEMA public TO app")
+    run = started(source, f"{TABLE}; ALTER TABLE t OWNER TO app", {"database.user": "app"})
+    source.run("CREATE TABLE foreign_owned (id int PRIMARY KEY)", "UPDATE t SET v = 2")
+    run.catch_up()
+    source.run("DROP OWNED BY app", "DROP ROLE app")
+    assert summary(run.records) == [("r", 1, 1), ("u", 1, 2)]
+    assert "without the event trigger moldau_guard" in caplog.text
+    assert "ADD TABLE ONLY public.foreign_owned;" in gaps(run)
 
 
 def test_without_the_trigger_the_connector_keeps_a_table_writable(source):

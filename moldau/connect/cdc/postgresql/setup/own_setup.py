@@ -12,6 +12,7 @@ import re
 
 from moldau.connect.cdc.postgresql.connections import Connection
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
+from moldau.connect.cdc.postgresql.setup.repairs import GUARDED
 from moldau.connect.cdc.stored_state import pack, unpack
 from moldau.connect.records import Position
 
@@ -24,6 +25,7 @@ _IS_USED = """
 SELECT FROM pg_publication WHERE pubname = %(name)s
 UNION ALL SELECT FROM pg_replication_slots WHERE slot_name = %(name)s
 """
+_COMMENT = "SELECT obj_description(oid, 'pg_publication') FROM pg_publication WHERE pubname = %s"
 
 
 def own_name(settings: PostgresSettings) -> str:
@@ -48,12 +50,10 @@ def choose_setup(settings: PostgresSettings, position: Position | None) -> None:
 
 def find_setup(connection: Connection, settings: PostgresSettings) -> None:
     """Apply the setup that the database shows. This serves previews and comparisons, which read no offsets."""
-
-    def is_used(name: str) -> bool:
-        return bool(connection.execute(_IS_USED, {"name": name}).rowcount)
-
     name = own_name(settings)
-    if is_used(name) or (settings.wants_own_setup and not is_used(settings.publication)):
+    publication = connection.execute(_COMMENT, [settings.publication]).fetchone()
+    is_own = settings.wants_own_setup if publication is None else publication == (GUARDED,)
+    if is_own or connection.execute(_IS_USED, {"name": name}).rowcount:
         settings.use_own_setup(name, name)
 
 

@@ -1,0 +1,22 @@
+"""A lost row stays in a connector's status until its table is read again, or is no longer captured."""
+
+from moldau.connect.cdc.gaps import Gaps
+from moldau.connect.cdc.names import TableId
+
+ORDERS = TableId("public", "orders")
+USERS = TableId("public", "users")
+STORED = {"moldau_lost_rows": '[[["public","orders"],"it is large"],[["public","users"],"it is large"]]'}
+
+
+def test_stored_gaps_end_with_a_snapshot_or_with_the_table():
+    gaps = Gaps("shop")
+    gaps.load(STORED)
+    gaps.note_tables([ORDERS, USERS], {})
+    assert gaps.position == STORED
+    gaps.note_snapshot(USERS)
+    assert gaps.texts == [
+        "the topic of public.orders lacks a change, because it is large. "
+        "Then run `moldau connector snapshot shop public.orders`"
+    ]
+    gaps.note_tables([USERS], {})
+    assert (gaps.texts, gaps.position) == ([], {})
