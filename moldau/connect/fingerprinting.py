@@ -6,7 +6,7 @@ The worker compares both with the topic, to detect that a partition has lost rec
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from moldau.client.consumer.position_check import NO_EPOCH
@@ -15,6 +15,7 @@ from moldau.connect.declared_views import SinkView
 from moldau.connect.origins import Origins
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.core.base.errors import ConfigError
+from moldau.serialization.changes.snapshot_marks import SnapshotMark
 
 LOST = "lost"  # stored instead of a fingerprint if the partition is known to have lost the record
 
@@ -108,3 +109,12 @@ class FingerprintingSink(SinkConnector, ABC):
         The worker calls it even while no records arrive.
         """
         return ""
+
+    def check_target(self) -> None:
+        """Raise an error if the target has lost what this task wrote. The worker calls it after each commit."""
+
+    def note_new_target(self, topics: Sequence[str]) -> None:
+        """Take note that the target has no offsets for this task. The sink's group has offsets for `topics`."""
+
+    def note_skipped(self, place: TopicPartition, mark: SnapshotMark | None, timestamp_ms: int) -> None:
+        """Take note that the worker skips a bad record with this snapshot header and timestamp."""

@@ -42,6 +42,7 @@ _LONGEST_VALUE = 80
 @limit_option("--wait", click.FloatRange(0), 30.0, "Seconds that a change may take to reach the target.")
 @limit_option("--max-differences", click.IntRange(1), 1000, "Keys to list for each table.")
 @limit_option("--range-rows", click.IntRange(1), 20_000, "Rows in one checksum.")
+@click.option("--clear", is_flag=True, help="End the sink's report of a wrong copy for each table that is equal.")
 @click.option(
     "-o",
     "--output",
@@ -60,13 +61,15 @@ def verify(
     wait: float,
     max_differences: int,
     range_rows: int,
+    clear: bool,
     output: str,
 ) -> int:
     """Compare the tables of a capture connector with their copy, and print the keys that differ.
 
     FILE is a platform file, by default platform.toml, or the files of `moldau connect run`. The files define a
-    PostgreSQL, MySQL or MariaDB capture connector, and a SQL sink. The command only reads, needs no broker, and may run
-    while changes continue. It exits with 1 if rows differ, and with 6 if something could not be compared.
+    PostgreSQL, MySQL or MariaDB capture connector, and a SQL sink. Without --clear, the command only reads. It needs no
+    broker, and may run while changes continue. It exits with 1 if rows differ, and with 6 if something could not be
+    compared.
 
     \b
     Example:
@@ -88,6 +91,7 @@ def verify(
             verification = Verification(source, sink, limits, progress)
         try:
             report = verification.run()
+            cleared = verification.clear() if clear else []
         except Exception as error:  # noqa: BLE001 - an error must not exit with 1, which means "different"
             if os.environ.get(TRACEBACK):
                 sys.excepthook(type(error), error, error.__traceback__)
@@ -104,6 +108,8 @@ def verify(
     for checked in report.tables:
         checked.problems = list(map(redact, checked.problems))
     emit_object(output, report.as_json(), lambda: _lines(report))
+    if cleared:
+        message(f"{sink.name} no longer reports these copies as wrong: {', '.join(cleared)}")
     if report.result is Result.DIFFERENT:
         message(f"hint: {verification.repair()}")
         return Exit.ERROR

@@ -23,6 +23,7 @@ from moldau.connect.sql.database import SqlTable, TableName
 from moldau.connect.sql.sink.connector import SqlSink
 from moldau.connect.sql.sink.debezium import DebeziumSqlSink
 from moldau.connect.sql.sink.tables import TargetTables
+from moldau.connect.verify.clearing import clear_wrong_copies
 from moldau.connect.verify.copies import Copy, Feed
 from moldau.connect.verify.databases import open_source, open_target
 from moldau.connect.verify.ledger import Ledger
@@ -99,6 +100,10 @@ class Verification:
         self._sleep = sleep
         self._report = Report()
         self._rows = self._estimated_rows = 0
+
+    def clear(self) -> list[str]:
+        """End the sink's report of the wrong copies that `run` has found equal, and return their names."""
+        return clear_wrong_copies(self._writer, self._report, is_complete=not self._selected)
 
     def run(self) -> Report:
         """Compare all tables, and return the report.

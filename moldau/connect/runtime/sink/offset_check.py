@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
@@ -99,17 +99,24 @@ class SinkHistoryCheck:
                 sink.mark_lost(lost)
                 raise SinkHistoryLost(_explanation(sink, lost))
 
-    def check_new_target(self, sink: FingerprintingSink, places: Sequence[TopicPartition]) -> Iterator[PipelineError]:
+    def check_new_target(
+        self, sink: FingerprintingSink, places: Sequence[TopicPartition], reads: Callable[[str], bool]
+    ) -> Iterator[PipelineError]:
         """Yield an error if the sink's group has committed offsets for these partitions, but its target has none.
 
         The target may be new, and lack the earlier records. The sink still continues at the group's offsets, because it
-        may instead have replaced a Kafka Connect sink, which stored no offsets in the target.
+        may instead have replaced a Kafka Connect sink, which stored no offsets in the target. `reads` tells whether
+        the sink reads a topic.
         """
-        with suppress(KafkaException, MoldauError):  # this check only warns, so it must not fail the task
-            if any(map(Admin(self._connection).committed(self._group).get, places)):
-                step = _REBUILD.format(sink.name) if sink.can_rebuild() else "See `moldau connector offsets`"
-                logger.warning("%s: %s. %s", sink.name, _NEW_TARGET, step)
-                yield reported_error(f"{_NEW_TARGET}. {step}")
+        try:
+            committed = Admin(self._connection).committed(self._group)
+        except (KafkaException, MoldauError):  # this check only reports, so it must not fail the task
+            return
+        sink.note_new_target(sorted({topic for (topic, _), offset in committed.items() if offset and reads(topic)}))
+        if any(map(committed.get, places)):
+            step = _REBUILD.format(sink.name) if sink.can_rebuild() else "See `moldau connector offsets`"
+            logger.warning("%s: %s. %s", sink.name, _NEW_TARGET, step)
+            yield reported_error(f"{_NEW_TARGET}. {step}")
 
     def read(self, name: str, last_messages: Mapping[TopicPartition, Message]) -> None:
         """Remember the last record of each partition in a poll.

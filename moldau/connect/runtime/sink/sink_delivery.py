@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -23,6 +23,7 @@ from moldau.connect.runtime.sink.partition_messages import PartitionMessages, by
 from moldau.connect.runtime.sink.sink_conversion import SinkBatch
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, WorkerTask
 from moldau.connect.traced_sink import TracedSink
+from moldau.serialization.changes.snapshot_marks import find_mark
 from moldau.worker.tracing import Tracer
 from moldau.worker.user_code import require_sync
 
@@ -83,6 +84,7 @@ class SinkDelivery:
         except ConnectorTaskFailed:
             self._write_before_failure(records, sources)
             raise
+        self._note_skipped(message for message, _ in failures)
         batch = _Batch(records, sources, after, groups)
         if self._target.is_on:
             self.unsent.append(batch)
@@ -212,6 +214,7 @@ class SinkDelivery:
             self._write_before_failure(records[:first], sources[:first])
         for message, why in reasons.values():
             self._skip(message, Failure(FailureStage.TASK_PUT, bad, f"the target rejects it: {why}"))
+        self._note_skipped(message for message, _ in reasons.values())
         rest = [index for index, message in enumerate(sources) if id(message) not in reasons]
         self._send(_Batch([records[index] for index in rest], [sources[index] for index in rest], after))
 
@@ -228,3 +231,11 @@ class SinkDelivery:
             span.is_private = True  # The error may quote other records of the batch.
             span.end(failure.error)
         self._dead.take(message, failure)
+
+    def _note_skipped(self, messages: Iterable[Message]) -> None:
+        """Tell the sink about the last skipped message of each partition, before it stores an offset beyond it."""
+        if isinstance(self._sink, FingerprintingSink):
+            last = {TopicPartition(message.topic() or "", message.partition() or 0): message for message in messages}
+            for place, message in last.items():
+                with self.calls:
+                    self._sink.note_skipped(place, find_mark(headers_of(message)), message.timestamp()[1])

@@ -503,6 +503,7 @@ class SinkTask:
             self._commit_due_s = time.monotonic() + self._commit_s
             if isinstance(self._sink, FingerprintingSink):
                 with self._delivery.calls:
+                    self._sink.check_target()
                     self._task.differences = self._sink.differences()
         if self._target.failures == failures:
             self._target.end()
@@ -739,7 +740,8 @@ class SinkTask:
         if isinstance(self._sink, FingerprintingSink):
             self._history.assign(self._sink, stored)
             if places and not (stored or self._unopened or self._ever_assigned):
-                self._task.recent_errors.extend(self._history.check_new_target(self._sink, places))
+                reads = self._settings.topic_filter()
+                self._task.recent_errors.extend(self._history.check_new_target(self._sink, places, reads))
         self._consumer.assign([KafkaPartition(*place, stored.get(place, OFFSET_INVALID)) for place in places])
         self._assigned = set(places)
         self._ever_assigned |= self._assigned

@@ -43,6 +43,7 @@ from moldau.connect.sql.sink.snapshots.appending import appends
 from moldau.connect.sql.sink.snapshots.gone_rows import is_captured
 from moldau.connect.sql.sink.snapshots.table_writers import is_copy
 from moldau.connect.sql.sink.tables import NeedsDdl, NeedsMigration, UnusableTable, format_problem
+from moldau.connect.sql.sink.target_watch import TargetWatch
 from moldau.connect.sql.sink.topic_modes import (
     Mode,
     TopicModes,
@@ -52,9 +53,11 @@ from moldau.connect.sql.sink.topic_modes import (
     options_for,
 )
 from moldau.connect.sql.sink.unfit_values import UNFIT
+from moldau.connect.sql.sink.wrong_copies import STRICT, of_topic
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.changes.placeholder import PLACEHOLDER, Placeholder
+from moldau.serialization.changes.snapshot_marks import SnapshotMark
 
 logger = logging.getLogger("moldau.connect")
 
@@ -180,6 +183,20 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
         doc="How long a task with several topics waits for a locked table before it continues with other tables. "
         "A retry waits at most a second. 0 is no limit.",
     )
+    is_strict = Setting(
+        STRICT,
+        bool,
+        False,
+        doc="Whether every known difference from the source makes the sink degraded, and a log value that its column "
+        "would change is kept in `moldau_unfit`. Otherwise the sink warns. The defaults of 0.7 have `true`.",
+    )
+    target_check_ms = Setting(
+        "moldau.target.check.ms",
+        int,
+        30_000,
+        least=0,
+        doc="How often a strict sink checks whether its target was restored from a backup. 0 is never.",
+    )
     exact_numbers = True
     reads_log_keys = True
     _database: Database | None = None
@@ -269,6 +286,7 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
             keeps_truncated_rows=self.settings.get("truncate.enabled") is False,
             copies_keyless=self.keyless_tables == "copy",
             shares_tables=self.shares_tables,
+            is_strict=self.is_strict,
             snapshot_wait_records=self.snapshot_wait_records,
         )
         self._database = self._open_database(self.target_address())
@@ -297,6 +315,7 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
         self._keyed_topics: set[str] = set()
         self.keyed_topics = self._keyed_topics
         self._warnings = dict(_WARNINGS)
+        self._watch = TargetWatch(self._database, self._writer.rows.wrong, self.name, self.target_check_ms)
         remedy = "let the sink's user alter the table" if options.evolves else f"set {options.names.evolves}"
         self._omissions = OmissionWarnings(f"add the column, or {remedy}")
         self._crowded_out = OmissionWarnings(
@@ -501,6 +520,7 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
             self._offsets.change(earliest, emptied=existing)
         except self._db.statement_errors as error:
             raise ConfigError(f"the tables cannot be emptied, so nothing was changed: {error}") from error
+        self._watch.note_changed_offsets([*names, *(of_topic(topic) for topic, _ in earliest)])
         return list(map(str, existing))
 
     def differences(self) -> str:
@@ -509,11 +529,33 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
         problems = [text for writer in writers for text in writer.revisions.problems.values()]
         return " ".join(filter(None, dict.fromkeys([*(writer.rows.wrong.describe() for writer in writers), *problems])))
 
+    def check_target(self) -> None:
+        if self.is_strict:
+            self._watch.check_offsets(self._offsets.known)
+
+    def note_new_target(self, topics: Sequence[str]) -> None:
+        tables = self._writer.tables
+
+        def table_of(topic: str) -> TableName | None:
+            return None if tables.by_source else tables.name_for(self.origins.route(topic))
+
+        if self.is_strict:
+            # A sink with a stored row would otherwise count as an upgraded one at its next start.
+            self._offsets.note_age(is_new=self._options.is_new)
+            self._watch.note_new_target(topics, table_of)
+
+    def note_skipped(self, place: TopicPartition, mark: SnapshotMark | None, timestamp_ms: int) -> None:
+        # A topic's mode is known only after its first valid record.
+        is_undecided = self._modes is not None and place.topic not in self._modes.known
+        if self.options_of(place.topic).replaces_rows or (is_undecided and keyed_mode(self._options) is Mode.COPY):
+            self._watch.note_skipped(place, mark, timestamp_ms)
+
     def mark_lost(self, offsets: Offsets) -> None:
         self._offsets.mark_lost(offsets)
 
     def change_offsets(self, offsets: Mapping[TopicPartition, int | None] | None) -> None:
         self._offsets.change(offsets)
+        self._watch.note_changed_offsets()
 
     def close(self, partitions: Sequence[TopicPartition]) -> None:
         self._offsets.close(partitions)
@@ -640,6 +682,7 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
     def _report_batch(self) -> None:
         """Update the metrics and log the warnings for the committed records of the current writer."""
         self._writer.gone.committed()
+        self._writer.dropped.committed()
         for name, count in (self._writer.counts + self._writer.gone.counts).items():
             self.counts[name] += count
             if warning := self._warnings.pop(name, None):

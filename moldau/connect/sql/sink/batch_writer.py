@@ -27,6 +27,7 @@ from moldau.connect.runtime.sink import declarations
 from moldau.connect.runtime.sink.captured_rows import may_be_captured, without_fields
 from moldau.connect.sql.database import Database, TableName
 from moldau.connect.sql.sink.audit_rows import is_audit_row
+from moldau.connect.sql.sink.dropped_copies import DroppedCopies
 from moldau.connect.sql.sink.envelopes import (
     EventKind,
     as_in_topic,
@@ -63,7 +64,8 @@ class BatchWriter:
         self.options = self._options = options
         self._warnings = LogLimiter(logger)
         self._placeholder = Placeholder(options.placeholder)
-        wrong = WrongCopies(database, connector, self.counts)
+        wrong = WrongCopies(database, connector, self.counts, is_strict=options.is_strict)
+        self.dropped = DroppedCopies(database, self.tables, wrong, connector, self.counts)
         self.rows = RowWriter(database, options, self.tables, wrong, may_round=may_round)
         self.revisions = RevisionColumns(options, self.tables, self.rows.primary_keys)
         self._key_changes = KeyChanges(database, self.tables, self.rows, connector)
@@ -78,6 +80,7 @@ class BatchWriter:
         """
         self.rows.begin()
         self.counts.clear()
+        self.dropped.begin()
         if isinstance(records, RowRecords) and not may_be_events(records.rows.fields):
             self.gone.lock(())
             self.rows.write_rows(records)
@@ -162,6 +165,8 @@ class BatchWriter:
     def _write_groups(self, groups: Iterable[tuple[TableName, list[SinkRecord]]]) -> None:
         """Write each group of records to its table, tracking the snapshots of captured tables."""
         for name, of_table in groups:
+            if self._options.is_strict and self._options.replaces_rows:
+                self.dropped.check(name, of_table)
             if usable := self._without_lost_keys(name, of_table):
                 self.gone.write(name, usable, partial(self._write_table, name), is_log=self.is_log(name, usable))
 

@@ -19,7 +19,7 @@ Rows whose topic begins with `moldau:` hold other state. No real topic can have 
 - `moldau:new` is 1 if the sink had no offsets at its start, and otherwise 0. It distinguishes a new sink from an
   upgraded sink. It is stored only when it is first needed: for change events, for the checks in `own_columns`, or
   to mark the schema that `current_schema` has chosen.
-- The modules `table_writers`, `topic_modes` and `wrong_copies` add further rows.
+- The modules `dropped_copies`, `table_writers`, `target_watch`, `topic_modes` and `wrong_copies` add further rows.
 """
 
 from __future__ import annotations

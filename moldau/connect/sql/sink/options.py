@@ -66,6 +66,7 @@ class SinkOptions:
     snapshot_wait_records: int = 1_000_000
     copies_keyless: bool = True  # whether captured tables without a key are copied rather than skipped
     shares_tables: bool = False  # whether the user allows several source tables to write to one target table
+    is_strict: bool = False  # whether `moldau.copies.strict` is set
     replaces_nulls: bool = False
     reads_json_strings_header: bool = True
     hides_values: bool = False  # whether errors must not show the values of records

@@ -121,7 +121,7 @@ class RowWriter:
         self._defaults = TargetDefaults(database)
         self._meanings = ColumnMeanings(database, options)
         self._binary_mode = "bytes"  # how the source of the current records encodes bytes
-        self._spellings = KeySpellings(database)
+        self._spellings = KeySpellings(database, wrong, is_strict=options.is_strict)
         self._untyped = UntypedValues(options)
         self._text_keys = TextKeys(database, options)
         self._migrations = MigrationsTable(database)
@@ -153,6 +153,7 @@ class RowWriter:
         if not records:
             return records
         self.errors.enter(name)
+        self._spellings.records = records
         options = self._options
         replica = self._replica
         sample = next((record for record in records if record.value is not None), records[0])
@@ -216,6 +217,7 @@ class RowWriter:
         if not (self.logs.unfit.is_checking or self.logs.needs_adapting(name, fields, values_of, records)):
             required = self.logs.required(name, fields, (), values(), records, types_of)
             table = self._tables.fitted(name, required, (), types_of)
+            self.logs.unfit.look_for_changes(table, fields, values_of, records[0])
             may_move = self.logs.unfit.is_needed(table, fields) and (may_hold_line(fields) or is_log_record(records[0]))
             if not (may_move or self.logs.zoneless_times(table, fields, values_of)):
                 self._replica.enter(table)
@@ -572,6 +574,7 @@ class RowWriter:
             table, changes = self._fit_to_captured(table, batch, changes, known)
         else:
             changes = self._with_logical_values(table, batch, changes)
+            unfit.look_for_changes(table, fields, partial(_values, written), records[0])
             if left_out or unfit.is_needed(table, fields):
                 table, changes = unfit.fitted(table, changes, records, left_out)
         self._store(table, batch, changes, by_lookup=by_lookup)
@@ -778,12 +781,13 @@ class RowWriter:
         # The database may treat keys such as `a` and `A` as equal. Checking for that needs the SELECT privilege. In
         # MySQL, the sink is known to have this privilege only if deletes are enabled.
         checks_spellings = self._options.insert_mode == "upsert" and (self._options.deletes or table.traits.loose)
+        is_captured = self._replica.is_captured
         for group in groups:
             if (fields := forms[group[0]]) is None:
                 self._delete(table, *keys_at(group))
             else:
-                if checks_spellings and self._spellings.is_needed(table, key_columns):
-                    self._spellings.check(table, *keys_at(group), is_captured=self._replica.is_captured)
+                if checks_spellings and self._spellings.is_needed(table, key_columns, is_captured=is_captured):
+                    self._spellings.check(table, *keys_at(group), is_captured=is_captured)
                 self._write_alike(table, fields, list(map(rows.__getitem__, group)), key_columns)
 
     def _delete(self, table: SqlTable, key_columns: Sequence[str], keys: _Rows) -> None:
@@ -794,6 +798,8 @@ class RowWriter:
         """
         delete = self._db.delete_exactly if self._replica.is_captured else self._db.delete
         delete(table, key_columns, keys)
+        if self._replica.is_captured:
+            self._spellings.note_deleted(table, key_columns, keys)
 
     def truncate(self, name: TableName, topic: str) -> None:
         """Delete all rows of the table. Warn if other source tables also write to it."""

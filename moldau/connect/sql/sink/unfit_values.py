@@ -3,6 +3,9 @@
 A BIGINT column is widened, if possible, for a fraction or a larger number. Any other value that does not fit moves into
 the text column `moldau_unfit`, as JSON.
 
+With `moldau.copies.strict`, a value that would fit only as another type is treated in the same way: `true` in a number
+column, or the text "123" in a JSON column. Text such as "1.10" is stored as its number, and also kept as text.
+
 If the server rejects a whole row for its size, nesting or character set, the row is "packed": all fields except the
 key, `timestamp` and `severity` move into `moldau_unfit`.
 
@@ -13,9 +16,10 @@ first batch that does not need them.
 from __future__ import annotations
 
 import json
+import logging
 import re
 from collections import Counter, defaultdict
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from decimal import Decimal
 from typing import Any
 
@@ -28,7 +32,12 @@ from moldau.connect.sql.sink.advice import exceeds_server
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.statement_groups import RowChange
 from moldau.connect.sql.sink.tables import TargetTables
+from moldau.connect.sql.sink.wrong_copies import STRICT
 from moldau.connect.sql.values import ColumnKind, ValueChanged, convert, in_zone, text_of
+from moldau.core.base.defaults import new_default_advice
+from moldau.core.base.log_limiter import LogLimiter
+
+logger = logging.getLogger("moldau.connect")
 
 UNFIT = "moldau_unfit"
 
@@ -38,6 +47,8 @@ _WIDE_COLUMNS = 100
 _MARIADB_DEPTH = 31
 _NOT_ASCII = re.compile(r"[^\x00-\x7f]+")
 _ESCAPED_NUL = re.compile(r"(?<!\\)(\\\\)*\\u0000")
+_NUMBER = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][-+]?[0-9]+)?")
+_JSON_SCALAR = re.compile(rf"\s*({_NUMBER.pattern}|true|false|null)\s*")
 
 
 class UnfitValues:
@@ -46,6 +57,7 @@ class UnfitValues:
     def __init__(self, database: Database, options: SinkOptions, tables: TargetTables, *, may_round: bool) -> None:
         self.may_alter = (options.evolves or options.adds_log_columns) and not options.requires_log_columns
         self.is_checking = False
+        self._checks_whole_batch = False  # False if the checks began in the middle of the batch
         # Counts values moved to `moldau_unfit`, by table and field.
         self.moved: Counter[tuple[TableName, str]] = Counter()
         # The partition and offset of each log record whose row has exceeded a limit of the server.
@@ -54,12 +66,41 @@ class UnfitValues:
         self._options = options
         self._tables = tables
         self._may_round = may_round
+        self._warnings = LogLimiter(logger)
+
+    def look_for_changes(
+        self, table: SqlTable, fields: Collection[str], values_of: Callable[[str], Sequence[Any]], first: SinkRecord
+    ) -> None:
+        """Start checking each value if a column would store a log value as another type. Warn unless strict."""
+        can_move = (self.may_alter or table.column(UNFIT)) and not self._options.requires_log_columns
+        if not can_move or table.name in self._warnings.logged or not is_log_record(first):
+            return
+        changed = next((field for field in fields if self._would_change(table, field, values_of)), None)
+        if changed is not None and self._options.is_strict:
+            self.is_checking = True
+        elif changed is not None:
+            message = "the table %s stores some values of the log field %s as another type, such as true as 1. %s"
+            self._warnings.warn(message, table.name, changed, new_default_advice(STRICT), key=table.name)
+
+    def _would_change(self, table: SqlTable, field: str, values_of: Callable[[str], Sequence[Any]]) -> bool:
+        """Return whether the field's column would accept one of the values, but lose its type or its digits."""
+        if (column := table.column(field)) is None or field in self._options.field_types:
+            return False
+        kind = table.kinds[column]
+        if kind is ColumnKind.JSON or (kind is ColumnKind.TEXT and self._db.is_json(table, column)):
+            return any(type(value) is str and _JSON_SCALAR.fullmatch(value) for value in values_of(field))
+        # A smaller integer column may be meant for booleans, which MySQL and SQLite store as integers.
+        if kind not in (ColumnKind.FLOAT, ColumnKind.DECIMAL) and not isinstance(table.columns[column], sa.BigInteger):
+            return False
+        values = values_of(field)
+        types = set(map(type, values))
+        return bool in types or (str in types and kind is not ColumnKind.INTEGER and any(map(_has_own_form, values)))
 
     def begin_checks(self, records: Sequence[SinkRecord]) -> bool:
         """Start checking each log value after a batch was rejected. Return whether a retry may now succeed."""
-        if self.is_checking or self._options.requires_log_columns:
+        if self._checks_whole_batch or self._options.requires_log_columns:
             return False
-        self.is_checking = any(map(is_log_record, records))
+        self.is_checking = self._checks_whole_batch = any(map(is_log_record, records))
         return self.is_checking
 
     def pack(self, record: SinkRecord, error: BaseException) -> bool:
@@ -72,7 +113,7 @@ class UnfitValues:
 
     def committed(self) -> None:
         """End a batch. Keep checking values only if this batch had some that did not fit."""
-        self.is_checking = bool(self.moved)
+        self.is_checking = self._checks_whole_batch = bool(self.moved)
         self.packed.clear()
 
     def reserve(self, table: SqlTable, new_columns: int) -> SqlTable:
@@ -135,11 +176,18 @@ class UnfitValues:
         for index, row in rows.items() if table.column(UNFIT) else ():
             moved = unfit[index]
             text = row.get(UNFIT)
-            readable = {field: _readable(table, field, value) for field, value in moved.items() if field in row}
+            readable = {field: self._stand_in(table, field, value) for field, value in moved.items() if field in row}
             if moved:
                 text = self._text(table.name, moved if text is None else moved | {UNFIT: text})
             result[index] = RowChange({**row, **readable, UNFIT: text}, changes[index].key)
         return table, result
+
+    def _stand_in(self, table: SqlTable, field: str, value: Any) -> str | None:
+        """Return what a field's column gets for a moved value. Text such as "1.10" still gets its number."""
+        is_float = table.kinds.get(table.column(field) or "") in (ColumnKind.FLOAT, ColumnKind.DECIMAL)
+        if is_float and _has_own_form(value) and self._is_accepted(table, field, [value]):
+            return str(value)
+        return _readable(table, field, value)
 
     def _with_column(self, table: SqlTable) -> SqlTable:
         """Add the column `moldau_unfit` if it is missing and may be added, and return the table."""
@@ -159,6 +207,12 @@ class UnfitValues:
         """
         if (column := table.column(field)) is None or column in table.traits.not_null:
             return column is not None
+        is_changed = self._options.is_strict and self._would_change(table, field, lambda _: values)
+        return not is_changed and self._is_accepted(table, field, values)
+
+    def _is_accepted(self, table: SqlTable, field: str, values: Sequence[Any]) -> bool:
+        """Return whether the sink and the database would accept the values for a field that has a column."""
+        column = table.column(field) or field
         kind = table.kinds[column]
         family = self._db.family
         # MariaDB's JSON type is a text column with a check.
@@ -196,6 +250,13 @@ class UnfitValues:
         if all(type(number) is int for number in numbers) or database.has_rows(table.name, is_large):
             return table
         return self._tables.retype_if_possible(table, column, sa.Double())
+
+
+def _has_own_form(value: Any) -> bool:
+    """Return whether a value is the text of a number, but not as that number is printed, such as "1.10"."""
+    if type(value) is not str or not _NUMBER.fullmatch(value):
+        return False
+    return not value.lstrip("-").isdecimal() and value != repr(float(value))
 
 
 def _readable(table: SqlTable, field: str, value: Any) -> str | None:

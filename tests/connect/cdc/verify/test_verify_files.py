@@ -267,3 +267,22 @@ def test_a_terminal_gets_a_progress_bar(
     users.source("ANALYZE users")
     monkeypatch.setattr("sys.stderr.isatty", lambda: True)
     assert f"[{'#' * 12}{'-' * 18}] 2 of about 5 rows" in command(users, capsys, "--range-rows", "2")[2]
+
+
+def test_clear_ends_the_report_of_the_copies_that_are_equal(users: Pair, capsys: pytest.CaptureFixture[str]) -> None:
+    def marks_after(*options: str) -> list[str]:
+        command(users, capsys, *options)
+        rows = users.target.execute("SELECT topic FROM moldau_connect_offsets WHERE topic LIKE 'moldau:wrong%'")
+        return sorted(text.split(" ", 2)[2] for (text,) in rows)
+
+    users.source("CREATE TABLE other AS SELECT * FROM users", "ALTER TABLE other ADD PRIMARY KEY (id)")
+    users.copy()
+    names = ["other", "the topic db.public.other", "users"]
+    for name in names:
+        users.target(f"INSERT INTO moldau_connect_offsets VALUES ('sink', 'moldau:wrong kept_rows {name}', 0, 0)")
+    users.target("INSERT INTO other (id) VALUES (9)")
+    assert marks_after() == names
+    assert marks_after("--clear", "--table", "public.users") == names[:2]
+    assert marks_after("--clear") == names[:2]
+    users.target("DELETE FROM other WHERE id = 9")
+    assert marks_after("--clear") == []

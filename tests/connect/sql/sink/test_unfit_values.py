@@ -88,3 +88,18 @@ def test_a_sink_that_may_not_alter_its_table_needs_the_column(sqlite: Target) ->
     sqlite.sql("ALTER TABLE t ADD moldau_unfit text")
     run(sqlite, settings, given)
     assert unfit(sqlite) == [None, {"n": 0.5}]
+
+
+def test_a_strict_sink_keeps_values_that_their_column_would_change(target: Target) -> None:
+    changed = {"n": True, "x": "1.10", "doc": "123"}
+    given = lines({"n": 1, "x": 0.5, "doc": {}}, changed, {"n": "2", "x": "1.5", "doc": "[1]"})
+    run(target, CREATE | {"moldau.copies.strict": "true"}, given, batch=1)
+    stored = target.sql('SELECT n, x, CAST(doc AS varchar(9)) FROM t ORDER BY "timestamp"')
+    assert stored == [(1, 0.5, "{}"), (None, 1.1, None), (2, 1.5, "[1]")]
+    assert unfit(target) == [None, changed, None]
+
+
+def test_another_sink_converts_them_with_a_warning(sqlite: Target, caplog: pytest.LogCaptureFixture) -> None:
+    run(sqlite, CREATE, lines({"n": 2}, {"n": True}, {"n": False}), batch=1)
+    assert sqlite.sql("SELECT n FROM t") == [(2,), (1,), (0,)]
+    assert caplog.text.count("moldau.copies.strict=true") == 1

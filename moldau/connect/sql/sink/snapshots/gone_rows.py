@@ -309,7 +309,7 @@ class GoneRows:
                 # If the sink is going to delete the table's stale rows, `_remove` ends that report instead.
                 for mark in (find_mark(headers) for headers, _ in groupby(of_copy, _HEADERS)):
                     if mark is not None and mark.state is SnapshotState.LAST:
-                        self._rows.wrong.repaired(name, mark.id)
+                        self._rows.wrong.repaired(name, copy.topic, mark.id)
 
     def _write_unfollowed(self, copy: Copy, records: Sequence[SinkRecord], write: Write, *, is_log: bool) -> None:
         """Write records for a table whose snapshots are not tracked, and remember the snapshots for a warning."""
@@ -459,6 +459,7 @@ class GoneRows:
                 self._remove(followed)
             elif options.pk_mode != "record_value" and (options.pk_mode != "record_key" or record.key is None):
                 self._keep(followed, f"the table has no key, and the sink may have missed a truncation; {_READ_AGAIN}")
+        progress.is_reread = options.is_strict and was_tracked and progress.phase is Phase.NOTING
 
     def _older_rows(self, copy: Copy, *, is_routed: bool = False) -> str | None:
         """Check whether the table may have older rows that a snapshot must not delete. Return the reason, or None."""
@@ -557,7 +558,7 @@ class GoneRows:
             progress.phase = Phase.REMOVED
             count = 0 if table is None else self._delete(copy, table, progress.id, keys)
             self.counts["removed_rows"] += count
-            self._rows.wrong.repaired(copy.table, progress.id)
+            self._rows.wrong.repaired(copy.table, copy.topic, progress.id)
             why = "that a snapshot of its source lacks" if keys else "because its source was emptied or is read again"
             message = f"deleted {count} row{'' if count == 1 else 's'} of {copy.table} {why}"
             self._messages.append((logging.WARNING if count else logging.INFO, message))
@@ -598,6 +599,8 @@ class GoneRows:
         """Decide that the current snapshot deletes no rows, and queue a warning with the reason."""
         assert followed.progress is not None
         followed.progress.phase = Phase.KEPT
+        if followed.progress.is_reread:
+            self._rows.wrong.suspect(followed.copy.table, "kept_rows", 0, followed.progress.id)
         self._report_kept(followed.copy, reason)
 
     def _report_kept(self, copy: Copy, reason: str) -> None:

@@ -42,6 +42,7 @@ class SnapshotProgress(msgspec.Struct, omit_defaults=True):
     is_overtaken: bool = False  # whether the next snapshot was announced early, and replaces this one
     key_form: int | None = None  # a checksum of the field names and types of the snapshot's keys
     is_moved: bool = False  # Whether the topic has gained partitions. A row's records may then be in two partitions.
+    is_reread: bool = False  # whether a strict sink expects the snapshot to delete rows that it wrote before
 
     def precedes(self, record: SinkRecord, mark: SnapshotMark | None) -> bool:
         """Return whether a record was produced before the snapshot began, and has only arrived late.

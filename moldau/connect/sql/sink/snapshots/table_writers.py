@@ -71,6 +71,12 @@ def is_copy(database: Database, table: TableName) -> bool:
     return database.connection.scalar(sa.select(OFFSETS.c.topic).where(is_writer).limit(1)) is not None
 
 
+def is_captured_topic(database: Database, connector: str, topic: str) -> bool:
+    """Return whether a sink has got change data capture records from the topic."""
+    rows = sa.select(OFFSETS.c.topic).filter_by(connector=connector, topic=shortened(TOPIC_WRITER, topic))
+    return database.connection.scalar(rows.limit(1)) is not None
+
+
 def is_whole_copy(database: Database, table: TableName, *, may_have_older_rows: bool) -> bool:
     """Return whether the table is filled from one topic, and a sink tracks that topic's snapshots.
 
