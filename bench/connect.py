@@ -233,7 +233,7 @@ class TopicToSql:
         def rows() -> int:
             if database.execute("SELECT to_regclass('moldau_connect_offsets')").fetchone() == (None,):
                 return 0
-            found = database.execute("SELECT next_offset FROM moldau_connect_offsets").fetchone()
+            found = database.execute("SELECT next_offset FROM moldau_connect_offsets WHERE topic = 'orders'").fetchone()
             return 0 if found is None else int(found[0])
 
         with MoldauBroker(place) as broker:

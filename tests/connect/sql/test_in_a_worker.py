@@ -124,7 +124,8 @@ def test_a_lost_connection_skips_no_record(rig: ConnectRig, postgresql: Target) 
         running.create(_sink(postgresql, **{"errors.tolerance": "all"}))
         wait_until(lambda: bool(postgresql.sql(terminate)))
         other.commit()
-        wait_until(lambda: postgresql.sql("SELECT next_offset FROM moldau_connect_offsets") == [(3,)])
+        offsets = "SELECT next_offset FROM moldau_connect_offsets WHERE topic NOT LIKE 'moldau:%'"
+        wait_until(lambda: postgresql.sql(offsets) == [(3,)])
     assert postgresql.sql("SELECT id FROM lines ORDER BY id") == [(1,), (2,), (3,)]
 
 

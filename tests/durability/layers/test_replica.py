@@ -58,7 +58,7 @@ VALUES = ", ".join(value for _, value in COLUMNS.values())
 LARGE = "CASE WHEN n % 10 = 0 THEN repeat(md5(n::text), 100) END"
 ROWS = f"SELECT id, md5(ROW({NAMES}, large)::text) FROM things"
 # The last record of a partition may be a tombstone, which the sink for events drops.
-LAGGING = """SELECT partition FROM moldau_connect_offsets GROUP BY partition
+LAGGING = """SELECT partition FROM moldau_connect_offsets WHERE NOT starts_with(topic, 'moldau:') GROUP BY partition
 HAVING coalesce(max(next_offset) FILTER (WHERE connector = 'events'), 0) < max(next_offset) - 1"""
 
 

@@ -285,7 +285,7 @@ def test_transactions_dropped_records_and_retention_do_not_stop_a_sink(node: Nod
         producer.flush()
         end()
     assert node.run_sink() is None
-    ((last_record,),) = sqlite.sql("SELECT last_record FROM moldau_connect_offsets")
+    ((last_record,),) = sqlite.sql("SELECT last_record FROM moldau_connect_offsets WHERE topic = 'lines'")
     assert last_record.startswith("0:")
     node.write_numbers(3)
     assert node.run_sink() is None
