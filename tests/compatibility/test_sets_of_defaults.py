@@ -47,7 +47,14 @@ OLD = {
         "moldau.incomplete.tables": "report",
     },
     "Connector": {"moldau.masks.strict": False},
-    "CaptureSource": {"moldau.topics.keep.rows": False},
+    "CaptureSource": {
+        "moldau.topics.keep.rows": False,
+        "moldau.empty.topics.enabled": False,
+        "moldau.gaps.degrade": False,
+        "moldau.record.max.bytes": 0,
+    },
+    "PostgresSource": {"moldau.own.setup": False},
+    "BaseSqlSink": {"moldau.copies.strict": False},
     "SinkConnector": {
         "moldau.revisions": "ignore",
         "moldau.incomplete.tables": "report",
@@ -83,7 +90,14 @@ PINNED = {
             "moldau.incomplete.tables": "stop",
         },
         "Connector": {"moldau.masks.strict": True},
-        "CaptureSource": {"moldau.topics.keep.rows": True},
+        "CaptureSource": {
+            "moldau.topics.keep.rows": True,
+            "moldau.empty.topics.enabled": True,
+            "moldau.gaps.degrade": True,
+            "moldau.record.max.bytes": 32 << 20,
+        },
+        "PostgresSource": {"moldau.own.setup": True},
+        "BaseSqlSink": {"moldau.copies.strict": True},
         "SinkConnector": {
             "moldau.revisions": "apply",
             "moldau.incomplete.tables": "stop",
@@ -103,6 +117,7 @@ def effective_settings(name, masks):
     required = {"name": "lake", "connector.class": "S3Sink", "topics": "logs", "s3.bucket.name": "lake"}
     config = validate_config(required, WorkerSettings({}))
     sink = config.make()
+    jdbc = {"name": "table", "connector.class": "JdbcSink", "topics": "logs", "connection.url": "jdbc:sqlite:a.db"}
     iceberg = with_defaults(IcebergSink, {"iceberg.tables": "lake.logs", "iceberg.catalog.uri": "sqlite://"}, None)
     database = dict.fromkeys(["database.hostname", "database.dbname", "database.user", "topic.prefix"], "shop")
     capture = validate_config(
@@ -119,7 +134,8 @@ def effective_settings(name, masks):
         },
         "Connector": {"moldau.masks.strict": config.common.has_strict_masks},
         "stream program": {key: getattr(program, row.field) for key, row in table(StreamsConfig).items()},
-        "CaptureSource": {"moldau.topics.keep.rows": capture.keeps_topic_rows},
+        **{part: {key: capture.settings[key] for key in OLD[part]} for part in ("CaptureSource", "PostgresSource")},
+        "BaseSqlSink": {"moldau.copies.strict": validate_config(jdbc, WorkerSettings({})).make().is_strict},
         "SinkConnector": {
             "moldau.revisions": config.common.revisions,
             "moldau.declarations": config.common.declarations,

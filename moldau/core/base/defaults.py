@@ -34,7 +34,9 @@ class Part(StrEnum):
     PROGRAM = "stream program"
     CONNECTOR = "Connector"
     CAPTURE = "CaptureSource"
+    POSTGRES_CAPTURE = "PostgresSource"
     SINK = "SinkConnector"
+    SQL_SINK = "BaseSqlSink"
     S3_SINK = "S3Sink"
     ICEBERG_SINK = "IcebergSink"
 
@@ -265,6 +267,44 @@ NEW_DEFAULTS = (
     NewDefault(
         since="0.7",
         part=Part.CAPTURE,
+        key="moldau.empty.topics.enabled",
+        old="false",
+        new="true",
+        why="An empty table gets its topic at once, so that queries and views need not wait for its first row.",
+        existing="The new topics count towards a tenant's partitions, and a sink's `topics.regex` can match them.",
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.CAPTURE,
+        key="moldau.gaps.degrade",
+        old="false",
+        new="true",
+        why="A connector is degraded while an included table is not captured, or lacks a large row.",
+        existing="Records stay the same. `moldau status` already names such tables: repair or exclude them.",
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.CAPTURE,
+        key="moldau.record.max.bytes",
+        old="0",
+        new="33554432",
+        why="A row of up to 32 MB is captured. A larger row is left out and reported, instead of stopping all tables.",
+        existing="A topic without a `max.message.bytes` of its own gets a higher limit with its first large row.",
+        yields_to=("producer.override.max.request.size",),
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.POSTGRES_CAPTURE,
+        key="moldau.own.setup",
+        old="false",
+        new="true",
+        why="A new connector gets its own slot and publication, and captures a partitioned table under its name.",
+        existing="A connector that has offsets keeps its slot, publication and topics. If you reset its offsets, it "
+        "starts as a new connector: drop its old slot, or set `moldau.own.setup=false` first.",
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.CAPTURE,
         key="moldau.topics.keep.rows",
         old="false",
         new="true",
@@ -293,6 +333,16 @@ NEW_DEFAULTS = (
         why="A new SQL sink copies captured tables and views without further settings, and a history has truncates.",
         existing="An existing SQL sink keeps its modes. Files, HTTP targets and appending indices get truncate events. "
         "Stored change events omit an unchanged large value instead of having its placeholder.",
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.SQL_SINK,
+        key="moldau.copies.strict",
+        old="false",
+        new="true",
+        why="A SQL sink that has skipped a change, merged keys or lost its target is degraded until it is repaired.",
+        existing="Stored rows stay, and earlier differences are not found. An idle sink queries its target regularly. "
+        "A log value that its column would change also goes to `moldau_unfit`.",
     ),
     NewDefault(
         since="0.7",

@@ -41,6 +41,8 @@ transforms = "hide"
 "connector.class" = "S3Sink"
 "format.class" = "ParquetFormat"
 "partitioner.class" = "DailyPartitioner"
+[connectors.replica]
+"connector.class" = "JdbcSink"
 [connectors.shop]
 "connector.class" = "PostgresConnector"
 [streams.jobs]
