@@ -33,6 +33,7 @@ from moldau.connect.cdc.signals import Signal
 from moldau.connect.cdc.stored_state import pack, unpack
 from moldau.connect.records import Position, SourceRecord
 from moldau.core.base.errors import ConfigError
+from moldau.serialization.changes.snapshot_command import snapshot_command
 
 logger = logging.getLogger("moldau.connect")
 
@@ -147,8 +148,9 @@ class IncrementalSnapshot:
         if self._placement.position and stored.get(_MASKS, 0) != self._masks:
             logger.warning(
                 "The masks of %s have changed since its last run. Existing rows in sinks keep the old masking until "
-                "you send a snapshot signal for their tables. Existing records in topics keep it until they expire",
+                "you run %s for their tables. Existing records in topics keep it until they expire",
                 connector.name,
+                snapshot_command(connector.name),
             )
         self._chunk: Chunk | None = None
         self._chunks_read = 0
@@ -228,11 +230,12 @@ class IncrementalSnapshot:
             connector.counts["skipped_rereads"] += 1
             logger.warning(
                 "%s: the rows of %s may have changed without events: %s. The table is not read again, because %s; to "
-                "read it, send an execute-snapshot signal",
+                "read it, run %s",
                 connector.name,
                 table,
                 reason,
                 obstacle,
+                snapshot_command(connector.name, table),
             )
             return
         connector.counts["rereads"] += 1
@@ -250,9 +253,10 @@ class IncrementalSnapshot:
         if has_select:
             logger.warning(
                 "%s reads %s with your own SELECT, so each unselected column becomes NULL in sinks. If the table has "
-                "such columns, add them to the SELECT, and send a signal for a blocking snapshot",
+                "such columns, add them to the SELECT, and run %s",
                 connector.name,
                 table,
+                snapshot_command(connector.name, table),
             )
         if has_select or is_blocking:
             self._queue_blocking(scan)

@@ -23,13 +23,14 @@ from moldau.connect.cdc.key_masks import has_hashed_field
 from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.stored_state import pack, unpack
 from moldau.connect.records import Position, Schema, SourceRecord
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, find_mark
 
 _FIELD = "moldau_placements"
 _KEY_SCHEMA = attrgetter("key_schema")
 _EFFECT = (
-    "so rows move to other partitions, and a lagging consumer may keep outdated values. Send a snapshot signal once "
-    "your consumers have caught up. A SQL sink needs no signal if it deletes rows that a snapshot lacks"
+    "so rows move to other partitions, and a lagging consumer may keep outdated values. Run {} once "
+    "your consumers have caught up. A SQL sink does not need that if it deletes rows that a snapshot lacks"
 )
 _HASHED = 1 << 32  # added to the checksum of a key that has a hashed field
 _NEW_HASH = (
@@ -86,13 +87,14 @@ class KeyPlacement:
         moved = []
         for topic, count in self._connector.destinations.partition_counts(self._unchecked).items():
             placement = self._placements[topic]
+            effect = _EFFECT.format(snapshot_command(self._connector.name, placement.table))
             if 0 < placement.partitions < count:
                 self._connector.history.repartitioned(placement.table)
-                moved.append((placement.table, f"its topic now has more partitions, {_EFFECT}"))
+                moved.append((placement.table, f"its topic now has more partitions, {effect}"))
             elif placement.has_new_form and topic in self._rehashed:
                 moved.append((placement.table, _NEW_HASH))
             elif placement.has_new_form and count > 1:
-                moved.append((placement.table, f"the name, type or default of a key column changed, {_EFFECT}"))
+                moved.append((placement.table, f"the name, type or default of a key column changed, {effect}"))
             placement.partitions = count
             placement.has_new_form = False
             self._position = None

@@ -29,6 +29,7 @@ from moldau.connect.cdc.reread_protocols import Connector, Events, Headers, Sour
 from moldau.connect.cdc.stored_state import pack, unpack
 from moldau.connect.records import Position, SourceRecord
 from moldau.core.base.log_limiter import LogLimiter
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.serialization.changes.snapshot_marks import (
     AWAITS_SNAPSHOT,
     READS_CASCADES,
@@ -226,10 +227,11 @@ class TableHistory:
         if self._is_taken_over:
             logger.warning(
                 "%s: %s has the new column %s. If a column of that name was dropped under Debezium or an earlier "
-                "release, sinks still hold the old values; send a snapshot signal to remove them",
+                "release, sinks still hold the old values; run %s to remove them",
                 self._connector.name,
                 table,
                 column,
+                snapshot_command(self._connector.name, table),
             )
         return None
 

@@ -26,6 +26,7 @@ from moldau.connect.transforms.line_decisions import Apply, records_of
 from moldau.connect.transforms.renamed_fields import RenamedFields
 from moldau.connect.transforms.step import Step
 from moldau.serialization.changes.headers import TEXTS_HEADER
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.serialization.changes.snapshot_marks import (
     READS_CASCADES,
     RENAMES_HEADER,
@@ -100,9 +101,10 @@ class MarkedStep:
                 self._repeated_topics.add(record.topic)
                 logger.warning(
                     "The transform %s skips the rows of %s that are captured again. If some rows never produced an "
-                    "event, insert them into the source again. Avoid a snapshot signal: it would send every row",
+                    "event, insert them into the source again. Avoid %s: it would send every row",
                     step.name,
                     record.topic,
+                    snapshot_command(),
                 )
             return None
         if not self._keeps_values and (texts := find_texts(record.headers)) and step.applies_to(record):
@@ -190,9 +192,9 @@ class MarkedStep:
         else:
             logger.warning(
                 "The transform %s may drop deletes, so copies of %s keep the rows that are gone from the source. If "
-                "it passes all deletes on, set transforms.%s.passes.deletes=true, and send the source a snapshot "
-                "signal for the table",
+                "it passes all deletes on, set transforms.%s.passes.deletes=true, and run %s",
                 self._step.name,
                 mark.topic,
                 self._step.name,
+                snapshot_command(table=mark.topic),
             )

@@ -13,6 +13,7 @@ from moldau.connect.transforms.debezium.envelope import envelope_of
 from moldau.connect.transforms.missed_masks import column_of
 from moldau.connect.transforms.step import Step
 from moldau.core.base.log_limiter import LogLimiter
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.serialization.changes.snapshot_marks import RENAMES_HEADER
 
 logger = logging.getLogger("moldau.connect")
@@ -58,9 +59,10 @@ class RenamedFields:
             if step.transform.removes_data:
                 raise TransformFailed(f"{problem}; add {new} there")
             self._warnings.warn(
-                "%s; add %s there, and send the source a snapshot signal for the table",
+                "%s; add %s there, and run %s",
                 problem,
                 new,
+                snapshot_command(),
                 key=(record.topic, new),
             )
 

@@ -19,6 +19,7 @@ import numpy as np
 from moldau.client.views.captured_tables import TableDeclaration
 from moldau.serialization.changes.events import RowHeaders
 from moldau.serialization.changes.payloads import UNREADABLE
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.serialization.schema_cache import SchemaCache, wait_for_registry
 from moldau.serialization.settings import SerializerSettings
 from moldau.serialization.structs.registry import StructRegistry
@@ -44,7 +45,7 @@ PROBLEM = "\0problem"  # no column can have this name
 
 _UNDECLARED = "its columns were renamed or dropped, and the connector has not declared that yet; run the query again"
 _KEYLESS = "it updates or deletes a row of a table without a key; give the table a primary key"
-_UNREADABLE = "it is not a valid change event; send the connector a snapshot signal for the table"
+_UNREADABLE = f"it is not a valid change event; run {snapshot_command()}"
 _OUT_OF_RANGE = {PROBLEM: "the value is out of range; correct it in the database"}
 
 _Messages = Iterator[tuple[bytes, ChangeMessage]]

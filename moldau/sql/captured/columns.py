@@ -16,6 +16,7 @@ from moldau.client.views.captured_tables import TableDeclaration
 from moldau.serialization.changes.cell_rules import DAY_US
 from moldau.serialization.changes.column_types import ColumnType
 from moldau.serialization.changes.column_values import load_json
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.serialization.changes.snapshot_marks import RENAMES_HEADER
 from moldau.serialization.masks.paths import masked_by_all_paths, with_renames
 from moldau.sql.captured.changes import PROBLEM
@@ -40,8 +41,8 @@ _JSON_AS_TEXT = {"JSON": VARCHAR, "JSON[]": duckdb.list_type(VARCHAR)}
 _SIGNS = {"infinity": 1, "-infinity": -1}
 _INFINITIES = {"date": 2**31 - 1, "timestamp": 2**63 - 1, TIMESTAMPTZ: 2**63 - 1}  # as DuckDB stores them
 _LOST_DAYS = (
-    "its records do not tell hours from days and months; set interval.handling.mode=string, and send the connector a "
-    "snapshot signal for the table"
+    "its records do not tell hours from days and months; set interval.handling.mode=string, and run "
+    f"{snapshot_command()}"
 )
 _ZERO_DATE = "0000-00-00"  # MySQL's value for "no date"
 

@@ -30,7 +30,7 @@ from moldau.streams.state.memory_budget import MemoryBudget
 _ROWS_AT_ONCE = 10_000
 _OMITTED = {
     PROBLEM: "an update has omitted this large value, and the topic has no earlier record of the row; "
-    "set REPLICA IDENTITY FULL on the table, and send the connector a snapshot signal"
+    f"set REPLICA IDENTITY FULL on the table, and run {snapshot_command()}"
 }
 
 

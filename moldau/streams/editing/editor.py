@@ -13,6 +13,7 @@ from contextlib import ExitStack
 
 from msgspec.structs import replace
 
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.editing.decision import Decision, OnEdit, kept_losses
 from moldau.streams.editing.differences import DOWNGRADED, EDITED_STREAM, RECREATED, Comparison
@@ -132,8 +133,8 @@ class ProgramEditor:
     def _warn_of_unrecorded_columns(self, comparison: Comparison, *, keeps: bool) -> None:
         """Warn at every start about tables that may hold a wrong NULL, until they are rebuilt or accepted."""
         advice = (
-            f"Repair the table and its views with `{REBUILD}`. If its topic no longer has all records, send the "
-            f"connector a snapshot signal for the table. Then end this warning with `{KEEP_STATE}`"
+            f"Repair the table and its views with `{REBUILD}`. If its topic no longer has all records, run "
+            f"{snapshot_command()}. Then end this warning with `{KEEP_STATE}`"
         )
         if keeps:
             advice = "That is accepted because of --keep-state, and is not reported again"

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from moldau.core.base.errors import MoldauError
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.streams.errors import StateMismatch
 
 REBUILD = "moldau streams run PACKAGE:APP --rebuild"
@@ -19,7 +20,7 @@ NOT_KEPT_ADVICE = (
 )
 RESET_ADVICE = (
     f"`{RESET}` deletes all state, so the results then lack the expired records. A CDC connector can resend a table's "
-    "rows if you send it a snapshot signal"
+    f"rows if you run {snapshot_command()}"
 )
 
 

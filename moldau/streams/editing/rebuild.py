@@ -16,6 +16,7 @@ from hashlib import sha256
 import msgspec
 
 from moldau import __version__
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.streams.dsl.operator_traits import Lookup
 from moldau.streams.dsl.topology import Step, lookup_of
 from moldau.streams.editing.checkpoints import CheckpointEnd, Checkpoints
@@ -97,7 +98,7 @@ class Rebuild:
         for topic in filter(self._has_lost_rows, sorted(tables - known)):
             yield (
                 f"retention has deleted records of the new table {topic}, so a join drops the results that need those "
-                "rows. Write the rows again, for example by sending the CDC connector a snapshot signal"
+                f"rows. Write the rows again. For a captured table, run {snapshot_command(table=topic)}"
             ) + compaction_hint(self._storage, topic)
         routed = self._storage.routed_topics() if ANY_TOPIC in self.scope.table_outputs else set()
         for topic in sorted(self.scope.table_outputs - {ANY_TOPIC} | routed):

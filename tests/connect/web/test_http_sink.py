@@ -324,4 +324,4 @@ def test_records_that_are_deleted_before_a_sink_reads_them_are_reported(
         future.result(60)
     assert rig.once(in_a_worker(server)).counts["deleted_before_read"] == lost
     assert ("offsets 2 to 4 of lines-0 were deleted" in caplog.text) == bool(lost)
-    assert ("a snapshot signal" in caplog.text) == bool(lost)
+    assert ("moldau connector snapshot" in caplog.text) == bool(lost)

@@ -157,7 +157,7 @@ def test_a_new_label_has_an_order_after_a_snapshot(shop, port):
     assert_same(shop, port, ["SELECT count(*) FROM shop.t WHERE s::text <> 'sent'"])
     queries = [f"SELECT count(*) FROM shop.t WHERE s {symbol} 'sent'" for symbol in (">", "<>")]
     for query in queries:
-        with pytest.raises(psycopg.Error, match=r"cast the column to text.*snapshot signal"):
+        with pytest.raises(psycopg.Error, match=r"cast the column to text.*moldau connector snapshot"):
             rows(shop, port, query)
     shop.capture(SNAPSHOT)
     assert_same(shop, port, queries)

@@ -27,6 +27,7 @@ from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.paced_rereads import PacedRereads
 from moldau.connect.records import Position
 from moldau.core.base.log_limiter import LogLimiter
+from moldau.serialization.changes.snapshot_command import snapshot_command
 
 logger = logging.getLogger("moldau.connect")
 
@@ -172,9 +173,10 @@ class Cascades:
             return
         settings.counts["skipped_cascades"] += 1
         self._warnings.warn(
-            "%s: a foreign key or a statement may have changed rows of %s without row events. Send an"
-            " execute-snapshot signal, or set cascade.handling.mode=reread",
+            "%s: a foreign key or a statement may have changed rows of %s without row events. Run %s,"
+            " or set cascade.handling.mode=reread",
             settings.name,
             table,
+            snapshot_command(settings.name, table),
             key=table,
         )

@@ -33,6 +33,7 @@ from moldau.connect.cdc.postgresql.takeover import take_over
 from moldau.connect.cdc.signals import Signal, SignalTopic
 from moldau.connect.records import Position, SourceBatch, SourceRecord
 from moldau.core.base.errors import ConfigError
+from moldau.serialization.changes.snapshot_command import snapshot_command
 
 logger = logging.getLogger("moldau.connect")
 
@@ -194,7 +195,7 @@ class Capture:
                 if not has_new_lists:
                     self._context.warn_once(
                         f"the new table {table} is captured from now on, but the settings exclude a snapshot of its "
-                        "earlier rows; to read them, send an execute-snapshot signal"
+                        f"earlier rows; to read them, run {snapshot_command(settings.name, table)}"
                     )
                 continue
             self._watch.include_generated(table)

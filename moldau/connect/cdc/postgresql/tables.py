@@ -34,6 +34,7 @@ from moldau.connect.records import EncodedRecords, Position, Schema, SourceRecor
 from moldau.connect.source_texts import InexactRow
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.log_limiter import LogLimiter
+from moldau.serialization.changes.snapshot_command import snapshot_command
 
 logger = logging.getLogger("moldau.connect")
 
@@ -103,8 +104,9 @@ class TableContext:
             self._outdated.add(name)
             self.settings.gauges["outdated_generated_columns"] = len(self._outdated)
             self.warn_once(
-                f"change events lack the generated column {name}, so sinks keep outdated values. {remedy}, and send a "
-                "signal for a blocking snapshot. Alternatively, set snapshot.generated.columns=false, and drop or "
+                f"change events lack the generated column {name}, so sinks keep outdated values. {remedy}, and run "
+                f"{snapshot_command(self.settings.name, table)} with --blocking. "
+                "Alternatively, set snapshot.generated.columns=false, and drop or "
                 "generate the column in the sink's table"
             )
 
@@ -118,8 +120,8 @@ class TableContext:
             if self.settings.destinations.is_compacted(events.topic):
                 self.warn_once(
                     f"update events of {events.table} omit unchanged large values. The table's topic is compacted, so "
-                    "a new or lagging sink may miss these values. Give the table REPLICA IDENTITY FULL, and send a "
-                    "snapshot signal"
+                    "a new or lagging sink may miss these values. Give the table REPLICA IDENTITY FULL, and run "
+                    f"{snapshot_command(self.settings.name, events.table)}"
                 )
 
     def warn_once(self, text: str) -> None:

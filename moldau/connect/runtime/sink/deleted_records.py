@@ -86,5 +86,6 @@ class DeletedRecords:
                 expected,
                 expected + count - 1,
                 *place,
+                snapshot_command(table=place.topic),
             )
         return count > _MARKER

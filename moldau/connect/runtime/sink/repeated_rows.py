@@ -13,6 +13,7 @@ from confluent_kafka import Message
 
 from moldau.client.consumer.headers import Headers
 from moldau.core.base.log_limiter import LogLimiter
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.serialization.repeated_records import CARRIER, REPEATED_HEADER, REPEATED_TABLE
 
 logger = logging.getLogger("moldau.connect")
@@ -64,9 +65,9 @@ class RepeatedRows:
             self._counts["skipped_repeated_rows"] += count
             self._warnings.warn(
                 "%s skips the rows that the CDC source resent to topic %s, to avoid storing them twice. If the "
-                "sink's target keeps one row for each key, set moldau.write.repeated.rows=true, and send the source "
-                "a snapshot signal for the table",
+                "sink's target keeps one row for each key, set moldau.write.repeated.rows=true, and run %s",
                 self._connector,
                 topic,
+                snapshot_command(table=topic),
                 key=topic,
             )

@@ -38,6 +38,7 @@ from moldau.connect.fingerprinting import LOST, LastRecord
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.connect.sql.database import OFFSETS_TABLE, Database, TableName
 from moldau.connect.sql.sink.tables import read_value
+from moldau.serialization.changes.snapshot_command import snapshot_command
 
 logger = logging.getLogger("moldau.connect")
 
@@ -229,13 +230,14 @@ class SinkOffsetsTable:
                     check_restart(place, offset)
                     logger.warning(
                         "%s reads %s-%d from its start: the stored offset %d belongs to another topic (id %s, now "
-                        "%s). Existing rows stay; for a database copy, send a snapshot signal to remove stale rows",
+                        "%s). Existing rows stay; for a database copy, run %s to remove stale rows",
                         self._connector,
                         topic,
                         number,
                         offset,
                         topic_id,
                         current,
+                        snapshot_command(table=topic),
                     )
                     offsets[place] = 0
                 row = OFFSETS.update().where(self._of(place), OFFSETS.c.next_offset == offset)

@@ -61,6 +61,7 @@ from moldau.connect.sql.sink.wrong_copies import WrongCopies
 from moldau.connect.sql.values import ColumnKind, ValueChanged, column_type, in_zone
 from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.changes.headers import TEXTS_HEADER, TYPES_HEADER
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.serialization.changes.snapshot_marks import find_mark
 from moldau.serialization.json_strings import JSON_STRINGS_HEADER
 
@@ -808,9 +809,10 @@ class RowWriter:
             # All rows are deleted, because a row does not record which source table it came from.
             if self.renamed.is_shared(name, topic):
                 logger.warning(
-                    "one of the source tables of %s was truncated, so the sink deletes the rows of all sources. Send "
-                    "a snapshot signal for each other source. To ignore truncates, set truncate.enabled=false",
+                    "one of the source tables of %s was truncated, so the sink deletes the rows of all sources. Run "
+                    "%s for each other source. To ignore truncates, set truncate.enabled=false",
                     name,
+                    snapshot_command(),
                 )
             self._replica.enter_for_removal(table)
             self._db.connection.execute(sa.delete(self._db.clause(name)))

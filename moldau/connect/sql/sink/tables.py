@@ -19,6 +19,7 @@ from moldau.connect.sql.database import Database, SqlTable, TableName
 from moldau.connect.sql.sink.advice import Violation, first_line, is_about_statement, is_lock_timeout, violation
 from moldau.connect.sql.sink.migrations.alterations import alterations_for, script
 from moldau.connect.sql.sink.options import SinkOptions
+from moldau.serialization.changes.snapshot_command import snapshot_command
 
 logger = logging.getLogger("moldau.connect")
 
@@ -29,7 +30,7 @@ _UNADDABLE_MAX = 10_000
 _SYSTEM_COLUMNS = {"postgresql": ("tableoid", "xmin", "cmin", "xmax", "cmax", "ctid")}
 _COLUMNS_MAX = {"postgresql": 1600, "sqlite": 2000, "mysql": 1017}
 
-READ_AGAIN = "have the source read the table again (an execute-snapshot signal)"
+READ_AGAIN = f"have the source read the table again ({snapshot_command()})"
 
 Types = Mapping[str, TypeEngine[Any]]
 

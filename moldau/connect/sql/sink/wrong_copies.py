@@ -45,7 +45,7 @@ _STRICT_MESSAGES = {
 }
 _MESSAGES = {  # The warning for each cause. The cause is also the name of a metric.
     "skipped_keyless_records": "The copy of %s is wrong: the source has lost its key, so changes are skipped. Give it "
-    "a primary key again. Or drop the copy's key, restart this sink, and send a signal for a blocking snapshot.",
+    f"a primary key again. Or drop the copy's key, restart this sink, and run {snapshot_command()}.",
     "unmatched_rows": "The copy of %s is wrong: a changed row is missing. If capture does not read the table again, "
     "send a signal for a blocking snapshot. If this recurs, give the source a primary key, or set message.key.columns.",
     "unavailable_values": "The copy of %s is wrong: it lacks a large value of a row whose key changed. Give the source "

@@ -11,18 +11,16 @@ from dataclasses import replace
 from ipaddress import ip_interface
 
 from moldau.client.views.captured_tables import OPAQUE_TYPES, SourceType
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.sql.postgres.dialect.errors import invalid, unsupported
 from moldau.sql.postgres.dialect.model import JSON, JSONB, STRINGS, TEXT, VARCHAR, Type, Value, if_present
 from moldau.sql.postgres.dialect.table import checked, fill, python_function
 from moldau.sql.syntax import string_literal
 
 _UNKNOWN_LABEL = (
-    "the order of an enum's value is unknown; check its spelling, or send the connector a snapshot signal for the "
-    "table if the label is new"
+    f"the order of an enum's value is unknown; check its spelling, or run {snapshot_command()} if the label is new"
 )
-_NEW_LABEL_ADVICE = (
-    "if the label is new, cast the column to text, or send the connector a snapshot signal for the table"
-)
+_NEW_LABEL_ADVICE = f"if the label is new, cast the column to text, or run {snapshot_command()}"
 _MYSQL_ENUM = "enum"  # the name of the source type, because MySQL's enums have no names of their own
 RANGE_BOUNDS = {
     "int4range": "int4",

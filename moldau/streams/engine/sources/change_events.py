@@ -27,6 +27,7 @@ from moldau.serialization.changes.events import ChangeEvent, ChangeEventReader, 
 from moldau.serialization.changes.headers import WRITER_HEADER
 from moldau.serialization.changes.payloads import CACHED_SCHEMAS, UNREADABLE
 from moldau.serialization.changes.renames import ColumnReplaced
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.serialization.changes.snapshot_marks import SnapshotMark, SnapshotState, find_mark
 from moldau.serialization.repeated_records import CARRIER
 from moldau.streams.columnar.binary import Flags, are_null, are_true, binary, taken
@@ -189,10 +190,10 @@ class _EventDecoder:
         for field in sorted(self._seen.difference(fields, self._dropped)):
             self._dropped.add(field)
             logger.warning(
-                "%s no longer has the column %s, but stored rows keep their values. If the column was dropped, send "
-                "the connector a snapshot signal for the table",
+                "%s no longer has the column %s, but stored rows keep their values. If the column was dropped, run %s",
                 self.source.topic,
                 field,
+                snapshot_command(table=self.source.topic),
             )
         for field in sorted(self._unreported.difference(fields, self._dropped)):
             self._unreported.remove(field)

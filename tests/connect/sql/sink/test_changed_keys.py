@@ -97,7 +97,7 @@ def test_the_statements_of_a_stop_work_and_need_no_signal(target: Target, settin
     batch = [change({"id": 3}), change(row, key=key, at=4, headers=[AWAITS_SNAPSHOT]), *snapshot(5, key, row)]
     with pytest.raises(UnusableTable) as caught:  # not a bad record, which errors.tolerance could skip
         copy.put(*batch)
-    assert "signal" not in str(caught.value)
+    assert "connector snapshot" not in str(caught.value)
     copy.obey(str(caught.value))
     copy.put(*batch)
     assert copy.rows() == [(2, "b")]

@@ -267,7 +267,7 @@ def test_a_sink_that_begins_after_the_start_of_a_snapshot_deletes_nothing(
     topics.reset()
     assert topics.apply(marked(change("c", 3), state, count)) == [1, 2, 3]
     assert "keeps the rows of t that may be gone" in caplog.text
-    assert "send the source a snapshot signal" in caplog.text
+    assert "run `moldau connector snapshot NAME TABLE`" in caplog.text
     assert topics.apply(*snapshot(2, 3, number=2)) == [2, 3]
 
 

@@ -71,6 +71,7 @@ from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.cdc.stored_state import pack, unpack
 from moldau.connect.records import Position, Scalar
 from moldau.core.base.errors import ConfigError
+from moldau.serialization.changes.snapshot_command import snapshot_command
 
 logger = logging.getLogger("moldau.connect")
 
@@ -385,9 +386,10 @@ class TableWatch:
         logger.warning(
             "%s: %s has lost its key, so its rows in sinks become outdated. The table is read again once it has a "
             "key. If it will stay without a key, drop the primary key of each target table, restart the sinks, and "
-            "send a signal for a blocking snapshot",
+            "run %s",
             self._settings.name,
             table,
+            snapshot_command(self._settings.name, table),
         )
 
     def _difference(self, entry: _Entry, observed: Observation) -> str | None:

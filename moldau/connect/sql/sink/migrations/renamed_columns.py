@@ -37,6 +37,7 @@ from moldau.connect.sql.sink.migrations.retyped_columns import RetypedColumns
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.tables import READ_AGAIN, NeedsMigration, TargetTables, UnusableTable
 from moldau.connect.sql.values import kind_of
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, READ_AGAIN_SUFFIX, find_mark
 
 logger = logging.getLogger("moldau.connect")
@@ -247,8 +248,9 @@ class RenamedColumns:
         if any(step.new for step in plan.steps) and self.is_shared(name, batch.topic):
             logger.warning(
                 "several source tables share %s, and one has renamed columns. This may move or remove values in rows "
-                "from the other tables. Once all source tables are migrated, send a snapshot signal for each",
+                "from the other tables. Once all source tables are migrated, run %s for each",
                 name,
+                snapshot_command(),
             )
         is_swapped = self._is_swapped_already(table, plan, batch.fields)
         if statements and is_swapped and not _is_read_again(plan):

@@ -50,12 +50,13 @@ from moldau.connect.sql.sink.snapshots.snapshot_tables import CannotCreate, Snap
 from moldau.connect.sql.sink.snapshots.table_writers import Copy, TableWriters, Tracking, source_of
 from moldau.connect.sql.sink.tables import TargetTables, UnusableTable
 from moldau.core.base.log_limiter import LogLimiter
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, SnapshotMark, SnapshotState, find_mark
 from moldau.serialization.repeated_records import REPEATED_ROW, REPEATED_TABLE
 
 logger = logging.getLogger("moldau.connect")
 
-_READ_AGAIN = "send the source a snapshot signal for the table"
+_READ_AGAIN = f"run {snapshot_command()}"
 _TOPICS = attrgetter("topic", "original_topic")
 _UNUSABLE_STATES = (SnapshotState.KEPT, SnapshotState.STOPPED)  # a snapshot in these states deletes no rows
 _RUN = attrgetter("partition", "headers")

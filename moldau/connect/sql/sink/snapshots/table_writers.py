@@ -30,6 +30,7 @@ from moldau.connect.records import SinkRecord
 from moldau.connect.sql.database import OFFSETS_TABLE, Database, TableName
 from moldau.connect.sql.sink.offsets_table import OFFSETS, OLDER_ROWS, TOPIC_WRITER, WRITERS
 from moldau.connect.sql.sink.tables import read_value
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.serialization.changes.wrappers import names_connector
 
 _SERVER_HEADER = "__debezium.context.connectorLogicalName"
@@ -227,8 +228,8 @@ class TableWriters:
             if not is_known and may_write(topic):
                 return (
                     f"the table may also have rows of the topic {topic}. If that topic was only renamed, stop the "
-                    f"sink, remove the old name from the sink's topics and from {OFFSETS_TABLE}, and send a snapshot "
-                    "signal"
+                    f"sink, remove the old name from the sink's topics and from {OFFSETS_TABLE}, and run "
+                    f"{snapshot_command()}"
                 )
         return None
 
