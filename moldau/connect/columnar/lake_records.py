@@ -41,6 +41,7 @@ from moldau.connect.transforms.debezium.new_record_state import ExtractNewRecord
 from moldau.connect.transforms.kafka.structure import ExtractField, Flatten
 from moldau.connect.transforms.schemas import SchemaCache
 from moldau.core.base.defaults import new_default_advice
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.serialization.changes.snapshot_marks import SnapshotState, find_mark
 from moldau.serialization.changes.wrappers import ENVELOPE_FIELDS, is_table_change
 from moldau.serialization.repeated_records import CARRIER
@@ -74,11 +75,11 @@ _TRUNCATE = Schema("struct", fields={"op": _TEXT, "ts_ms": _LONG, "source": Sche
 _PLACEHOLDER = (
     "it has a placeholder instead of the large value of {!r:.200}, which the update did not change. Keep the change "
     "event's envelope, or give the source table REPLICA IDENTITY FULL, skip such records with errors.tolerance=all, "
-    "and run `moldau connector snapshot NAME TABLE`"
+    f"and run {snapshot_command()}"
 )
 _LOST_VALUE = (
     "The history of {} lacks a large value of a row whose key changed. Give the source table REPLICA IDENTITY FULL, "
-    "and run `moldau connector snapshot NAME TABLE`."
+    f"and run {snapshot_command()}."
 )
 
 

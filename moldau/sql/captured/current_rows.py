@@ -14,6 +14,7 @@ from moldau.client.consumer.fingerprints import RecordIdentity
 from moldau.client.views.captured_tables import TableDeclaration
 from moldau.serialization.changes.column_values import dump_json, load_json
 from moldau.serialization.changes.coverage import Coverage
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.serialization.changes.snapshot_marks import find_mark
 from moldau.sql.captured.changes import PROBLEM, ChangeReader
 from moldau.sql.captured.columns import KEY, TableColumns

@@ -14,6 +14,7 @@ from confluent_kafka import TopicPartition as KafkaPartition
 from moldau.client.admin.admin_client import Admin
 from moldau.connect.records import Offsets, TopicPartition
 from moldau.serialization.changes.incomplete_topics import has_missed_records
+from moldau.serialization.changes.snapshot_command import snapshot_command
 
 logger = logging.getLogger("moldau.connect")
 
@@ -79,8 +80,8 @@ class DeletedRecords:
             self._counts["deleted_before_read"] += count
             logger.warning(
                 "%s has lost up to %d records: offsets %d to %d of %s-%d were deleted before it read them. Raise the "
-                "topic's retention. If the topic holds the changes of a captured table, run `moldau connector "
-                "snapshot NAME TABLE` to bring the sink up to date",
+                "topic's retention. If the topic holds the changes of a captured table, run %s "
+                "to bring the sink up to date",
                 self._name,
                 count,
                 expected,

@@ -23,6 +23,7 @@ from moldau.connect.sql.database import Database, TableName
 from moldau.connect.sql.sink.offsets_table import OFFSETS
 from moldau.core.base.defaults import new_default_advice
 from moldau.core.base.log_limiter import LogLimiter
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.serialization.changes.snapshot_marks import find_mark
 
 logger = logging.getLogger("moldau.connect")
@@ -32,7 +33,7 @@ STRICT = "moldau.copies.strict"
 _PREFIX = "moldau:wrong"
 _TOPIC = "the topic "
 _NAME_MAX = 210  # leaves room for the prefix and the cause in the column `topic`
-_SNAPSHOT = "run `moldau connector snapshot NAME TABLE`"
+_SNAPSHOT = f"run {snapshot_command()}"
 # These causes change a sink's health only with STRICT, because earlier releases reported such a sink as healthy.
 _STRICT_MESSAGES = {
     "lost_offsets": "The copy of %s lacks earlier records, because the target has lost the sink's offsets or is new. "
@@ -47,13 +48,12 @@ _MESSAGES = {  # The warning for each cause. The cause is also the name of a met
     "skipped_keyless_records": "The copy of %s is wrong: the source has lost its key, so changes are skipped. Give it "
     f"a primary key again. Or drop the copy's key, restart this sink, and run {snapshot_command()}.",
     "unmatched_rows": "The copy of %s is wrong: a changed row is missing. If capture does not read the table again, "
-    "send a signal for a blocking snapshot. If this recurs, give the source a primary key, or set message.key.columns.",
+    f"{_SNAPSHOT}. If this recurs, give the source a primary key, or set message.key.columns.",
     "unavailable_values": "The copy of %s is wrong: it lacks a large value of a row whose key changed. Give the source "
-    "REPLICA IDENTITY FULL, and send a snapshot signal.",
+    f"REPLICA IDENTITY FULL, and {_SNAPSHOT}.",
     "incomplete_topics": "The copy of %s may lack rows, because retention has removed records that this sink had not "
-    "read. Set the topic's retention.ms=-1, and run `moldau connector snapshot NAME TABLE`.",
-    "dropped_copies": "The copy of %s is wrong: it was dropped, and lacks its earlier rows. Send a snapshot signal, "
-    "which must be blocking if the source has no key.",
+    f"read. Set the topic's retention.ms=-1, and {_SNAPSHOT}.",
+    "dropped_copies": f"The copy of %s is wrong: it was dropped, and lacks its earlier rows. Run {snapshot_command()}.",
     **_STRICT_MESSAGES,
 }
 
