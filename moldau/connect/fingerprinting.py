@@ -10,10 +10,9 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from moldau.client.consumer.position_check import NO_EPOCH
-from moldau.connect.connector import SinkConnector
-from moldau.connect.declared_views import SinkView
 from moldau.connect.origins import Origins
-from moldau.connect.records import Offsets, SinkRecord, TopicPartition
+from moldau.connect.records import Offsets, TopicPartition
+from moldau.connect.replicas import ReplicaSink
 from moldau.core.base.errors import ConfigError
 from moldau.serialization.changes.snapshot_marks import SnapshotMark
 
@@ -28,7 +27,7 @@ class LastRecord(NamedTuple):
     epoch: int = NO_EPOCH
 
 
-class FingerprintingSink(SinkConnector, ABC):
+class FingerprintingSink(ReplicaSink, ABC):
     """The base class of sinks that store a fingerprint of the last written record with each offset.
 
     The worker stops such a sink if a partition has lost records that the sink has already written.
@@ -38,8 +37,6 @@ class FingerprintingSink(SinkConnector, ABC):
     last_records: Mapping[TopicPartition, LastRecord] = {}  # set by the worker before each `put`
     last_read: Mapping[TopicPartition, LastRecord] = {}  # the last records that the worker read, including dropped ones
     origins = Origins()  # set by the worker before `open`
-    # If `start` sets this to a dict, the worker fills it with the declarations of materialized views, by topic.
-    views: dict[str, SinkView] | None = None
 
     @abstractmethod
     def stored_records(self) -> Mapping[TopicPartition, LastRecord]:
@@ -71,30 +68,6 @@ class FingerprintingSink(SinkConnector, ABC):
         del topic
         return False
 
-    @property
-    def keeps_replicas(self) -> bool:
-        """Whether the sink's settings allow a target that holds the current rows of a captured table."""
-        return False
-
-    def replica_for(self, record: SinkRecord) -> str | None:
-        """Return the target that keeps the current rows of a record's captured table, or None if there is none.
-
-        A target that stores each change, such as a history, is not a replica.
-        """
-        del record
-        return None
-
-    def replica_of(self, topic: str, *, is_declared: bool) -> str | None:
-        """Return the replica of a topic that has no records, or None if none is known.
-
-        `is_declared` says whether the topic declares a captured table.
-        """
-        del topic, is_declared
-        return None
-
-    def mark_incomplete(self, replica: str, partition: int, snapshot: int) -> None:
-        """Store that a replica lacks rows. `differences` reports it until a snapshot with a higher id is applied."""
-
     def rebuild(self, earliest: Offsets) -> list[str]:
         """Empty the tables of these partitions and store these offsets, in one transaction. Return the tables' names.
 
@@ -102,13 +75,6 @@ class FingerprintingSink(SinkConnector, ABC):
         """
         del earliest
         raise ConfigError("only a SQL sink can rebuild its target; omit --rebuild")
-
-    def differences(self) -> str:
-        """Describe known differences between the target and its source, or return "" if there are none.
-
-        The worker calls it even while no records arrive.
-        """
-        return ""
 
     def check_target(self) -> None:
         """Raise an error if the target has lost what this task wrote. The worker calls it after each commit."""

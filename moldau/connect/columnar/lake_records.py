@@ -32,6 +32,7 @@ from moldau.connect.runtime.sink.declarations import (
     changed_row,
     declaration_of,
     is_captured,
+    row_snapshot,
     unavailable_fields,
 )
 from moldau.connect.runtime.sink.restored_types import needs_restoring
@@ -42,7 +43,7 @@ from moldau.connect.transforms.kafka.structure import ExtractField, Flatten
 from moldau.connect.transforms.schemas import SchemaCache
 from moldau.core.base.defaults import new_default_advice
 from moldau.serialization.changes.snapshot_command import snapshot_command
-from moldau.serialization.changes.snapshot_marks import SnapshotState, find_mark
+from moldau.serialization.changes.snapshot_marks import find_mark
 from moldau.serialization.changes.wrappers import ENVELOPE_FIELDS, is_table_change
 from moldau.serialization.repeated_records import CARRIER
 from moldau.serialization.retractions import is_retraction
@@ -69,7 +70,6 @@ _ADDED = {
     **MARK_SCHEMAS,
 }
 _LARGE_TYPES = ("string", "bytes", "array", "map")
-_DONE = (SnapshotState.LAST, SnapshotState.READ, SnapshotState.TRUNCATED)
 _NO_FIELDS = Schema("struct")
 _TRUNCATE = Schema("struct", fields={"op": _TEXT, "ts_ms": _LONG, "source": Schema("struct", fields={"ts_ms": _LONG})})
 _PLACEHOLDER = (
@@ -118,10 +118,7 @@ class LakeRecords:
     def note_transforms(self, chain: Chain) -> None:
         """Note what the sink's transforms leave of the records."""
         self._has_transforms = bool(chain)
-        self.keeps_envelopes = not any(
-            isinstance(step.transform, ExtractNewRecordState | ExtractField | Flatten) and not step.transform.on_key
-            for step in chain.steps
-        )
+        self.keeps_envelopes = _keeps_envelopes(chain)
 
     def keeps_history(self, topic: str) -> bool:
         """Return whether a captured topic is stored as a history, in which a repeated row replaces the earlier one."""
@@ -260,6 +257,14 @@ class LakeSink(ColumnarSink):
 
     lake: LakeRecords | None = None  # If `start` sets this, the worker tells it the transforms, and passes truncates.
     typed_topics: Container[str] | None = None  # If `start` sets this, these topics get the types from their headers.
+    keeps_envelopes = True  # whether change events still have their envelope after the transforms
+
+    def note_transforms(self, chain: Chain) -> None:
+        """Note what the sink's transforms leave of the records. The worker calls it after `start`."""
+        self.keeps_envelopes = _keeps_envelopes(chain)
+        if self.lake is not None:
+            self.lake.note_transforms(chain)
+            self.takes_truncates = self.keeps_envelopes
 
 
 class CaptureWarning:
@@ -287,16 +292,20 @@ def starts_with_change(records: Sequence[SinkRecord]) -> bool:
     return bool(records) and is_captured(records[0])
 
 
+def _keeps_envelopes(chain: Chain) -> bool:
+    return not any(
+        isinstance(step.transform, ExtractNewRecordState | ExtractField | Flatten) and not step.transform.on_key
+        for step in chain.steps
+    )
+
+
 def _history_fields(record: SinkRecord, key: str | None, *, is_deleted: bool) -> dict[str, Any]:
     return {"moldau_key": key, OFFSET: record.offset, "moldau_deleted": is_deleted}
 
 
 def _snapshot_fields(record: SinkRecord) -> dict[str, Any]:
-    if mark := find_mark(record.headers):
-        return {"moldau_snapshot": mark.id, "moldau_snapshot_done": mark.state in _DONE}
-    # The event precedes all snapshots, or its connector was reset. Snapshot ids come from the same clock as `ts_ms`.
-    at_ms = record.value.get("ts_ms") if isinstance(record.value, dict) else None
-    return {"moldau_snapshot": at_ms - 1 if type(at_ms) is int else 0, "moldau_snapshot_done": False}
+    mark = find_mark(record.headers)
+    return {"moldau_snapshot": row_snapshot(record), "moldau_snapshot_done": mark is not None and mark.is_finished}
 
 
 def _renamed(row: Mapping[str, Any], names: Names) -> dict[str, Any]:

@@ -186,7 +186,7 @@ class SinkSettings(_CommonSettings):
         "table.",
     )
     incomplete_tables = Setting(
-        INCOMPLETE_TABLES, str, REPORT, allowed=POLICIES, doc=f"For a SQL replica. {POLICY_DOC}"
+        INCOMPLETE_TABLES, str, REPORT, allowed=POLICIES, doc=f"For a SQL replica or a copy in an index. {POLICY_DOC}"
     )
     revisions = Setting(
         "moldau.revisions",
@@ -203,7 +203,8 @@ class SinkSettings(_CommonSettings):
         "ignore",
         allowed=["ignore", "apply"],
         doc="Whether captured tables and views choose the sink's defaults. With `apply`, a new SQL sink creates their "
-        "tables, adds columns, upserts and deletes. The defaults of 0.7 have `apply`.",
+        "tables, adds columns, upserts and deletes, and a new search index gets their current rows. The defaults of "
+        "0.7 have `apply`.",
     )
 
     def topic_filter(self) -> Callable[[str], bool]:

@@ -87,6 +87,11 @@ class SnapshotMark(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.state in (SnapshotState.READING, SnapshotState.LAST)
 
     @property
+    def is_finished(self) -> bool:
+        """Whether the snapshot or truncate is complete, so that rows with an earlier id are gone."""
+        return self.state in (SnapshotState.LAST, SnapshotState.READ, SnapshotState.TRUNCATED)
+
+    @property
     def header(self) -> tuple[str, bytes]:
         return SNAPSHOT_HEADER, msgspec.json.encode(self)
 

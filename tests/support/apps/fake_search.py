@@ -91,7 +91,18 @@ class FakeSearch(WebServer, SearchApi):
             case "GET", [name, "_mapping"]:
                 return {name: {"mappings": self.indices[name].mappings}}
             case "PUT", [name, "_mapping"]:
-                self.indices[name].mappings |= content
+                mappings = self.indices[name].mappings
+                if "properties" in content:
+                    content["properties"] = mappings.get("properties", {}) | content["properties"]
+                mappings |= content
+            case "GET", [name, "_count"]:
+                return {"count": len(self.indices[name].documents)}
+            case "POST", [name, "_delete_by_query"]:
+                index = self.indices[name]
+                filters = content["query"]["bool"]["filter"]
+                index.documents = {
+                    key: source for key, source in index.documents.items() if not _matches(source, filters)
+                }
             case "PUT", [name, "_settings"]:
                 self.indices[name].is_blocked = any(content.values())
             case "GET", [name, "_search"]:
@@ -142,6 +153,18 @@ class FakeSearch(WebServer, SearchApi):
         return status
 
 
+def _matches(source: dict[str, Any], filters: list[dict[str, Any]]) -> bool:
+    """Return whether a document passes all filters, which are `term`, or `range` with `lt`."""
+    for condition in filters:
+        ((kind, fields),) = condition.items()
+        ((path, wanted),) = fields.items()
+        outer, inner = path.split(".")
+        value = source.get(outer, {}).get(inner)
+        if value is None or not (value == wanted if kind == "term" else value < wanted["lt"]):
+            return False
+    return True
+
+
 def _require_mapped(properties: dict[str, Any], path: str, value: Any, parent: str) -> None:
     name, dot, rest = path.partition(".")
     if name not in properties:
@@ -165,6 +188,8 @@ def _map(mappings: dict[str, Any], source: dict[str, Any]) -> None:
         rule["path_match"]: rule["mapping"] for each in mappings.get("dynamic_templates", []) for rule in each.values()
     }
     for path, value in source.items():
+        if value is None:
+            continue
         name, dot, _ = path.partition(".")
         if mappings.get("dynamic") == "strict":
             _require_mapped(properties, path, value, "_doc")

@@ -103,6 +103,15 @@ def snapshot_id(record: SinkRecord) -> int:
     return 0 if (mark := find_mark(record.headers)) is None else mark.id
 
 
+def row_snapshot(record: SinkRecord) -> int:
+    """Return a time in ms that orders a captured row among its table's snapshots and truncates."""
+    if mark := find_mark(record.headers):
+        return mark.id
+    # The event precedes all snapshots, or its connector was reset. Snapshot ids come from the same clock as `ts_ms`.
+    at_ms = record.value.get("ts_ms") if _is_event(record) else None
+    return at_ms - 1 if type(at_ms) is int else 0
+
+
 def changed_row(record: SinkRecord) -> Mapping[str, Any] | None:
     """Return the new row of a change event, or else its old row, or else a value that has no envelope."""
     row = (record.value.get("after") or record.value.get("before")) if _is_event(record) else record.value

@@ -6,8 +6,8 @@ from collections.abc import Collection, Sequence
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
-from moldau.connect.fingerprinting import FingerprintingSink
 from moldau.connect.records import SinkRecord, TopicPartition
+from moldau.connect.replicas import ReplicaSink
 from moldau.serialization.changes.incomplete_topics import ACCEPT, STOP, IncompleteTable, declared, find_loss
 
 
@@ -42,7 +42,7 @@ class IncompleteReplicas:
         self._gaps.clear()
         self._unexamined.clear()
 
-    def check_batch(self, sink: FingerprintingSink, records: Sequence[SinkRecord]) -> None:
+    def check_batch(self, sink: ReplicaSink, records: Sequence[SinkRecord]) -> None:
         """Check the topics that have records in a batch, before it is written. May raise IncompleteTable."""
         for record in records:
             topic = record.origin.topic
@@ -51,7 +51,7 @@ class IncompleteReplicas:
             if topic in self._gaps and record.value is not None:
                 self._check(sink, topic, sink.replica_for(record))
 
-    def check_idle(self, sink: FingerprintingSink, topics: Collection[str]) -> None:
+    def check_idle(self, sink: ReplicaSink, topics: Collection[str]) -> None:
         """Check those of the topics that retention has emptied, because their next record may never come."""
         for topic in filter(self._is_emptied, topics):
             if replica := sink.replica_of(topic, is_declared=declared(self._connection, topic) is not None):
@@ -62,7 +62,7 @@ class IncompleteReplicas:
         places = [(topic, self._gaps[topic])]
         return self._cluster.offsets(places, latest=False) == self._cluster.offsets(places, latest=True)
 
-    def _check(self, sink: FingerprintingSink, topic: str, replica: str | None) -> None:
+    def _check(self, sink: ReplicaSink, topic: str, replica: str | None) -> None:
         """Stop the sink or mark its replica as wrong, unless the topic has a whole snapshot."""
         if replica is not None and (loss := find_loss(self._connection, topic)):
             if self._policy == STOP:

@@ -33,6 +33,7 @@ from moldau.connect.runtime.sink.restored_types import RestoredTypes, needs_rest
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.chain import Chain
 from moldau.serialization.json_strings import marked_values, with_marks, with_renamed_marks
+from moldau.serialization.repeated_records import CARRIER
 from moldau.serialization.retractions import has_correction, has_retraction
 from moldau.serialization.wire_format import schema_topics
 
@@ -252,6 +253,8 @@ class SinkConversion:
                 with suppress(ValueError):  # a transform has damaged the header, so the sink rejects the record
                     record.headers = with_renamed_marks(record.headers, *marked[origin], record.value)
         for index, rejection in result.rejected.items():
+            if self._repeated is not None and CARRIER in given[index].headers:
+                continue  # A carrier has no row, so nothing is lost.
             stage = FailureStage.TRANSFORMATION
             failures[places[index]] = Failure(stage, rejection.error, rejection.why, rejection.step.type)
         records = [

@@ -36,6 +36,7 @@ from moldau.connect.connector import SinkConnector
 from moldau.connect.fingerprinting import FingerprintingSink
 from moldau.connect.origins import Origins
 from moldau.connect.records import RowRecords, TopicPartition
+from moldau.connect.replicas import ReplicaSink
 from moldau.connect.revision_marks import RevisionMarks
 from moldau.connect.runtime.acls import require_sink_rights
 from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings
@@ -52,6 +53,7 @@ from moldau.connect.runtime.sink.partition_messages import PartitionMessages, by
 from moldau.connect.runtime.sink.poll_size import PollSize
 from moldau.connect.runtime.sink.remote_wait import RemoteWait
 from moldau.connect.runtime.sink.repeated_rows import RepeatedRows
+from moldau.connect.runtime.sink.restored_types import RestoredTypes
 from moldau.connect.runtime.sink.sink_conversion import SinkConversion
 from moldau.connect.runtime.sink.sink_delivery import SinkDelivery
 from moldau.connect.runtime.sink.subscription import PatternSubscription
@@ -231,9 +233,8 @@ class SinkTask:
             if isinstance(sink, FingerprintingSink):
                 event_fields = {name for step in chain.steps for name in step.transform.event_fields}
                 sink.origins = Origins(TopicRoutes(chain).route, self._partition_count, event_fields)
-            if isinstance(sink, LakeSink) and sink.lake is not None:
-                sink.lake.note_transforms(chain)
-                sink.takes_truncates = sink.lake.keeps_envelopes
+            if isinstance(sink, LakeSink):
+                sink.note_transforms(chain)
             repeated = RepeatedRows(
                 self._config.name, self._takes_repeated_rows, self._task.counts, takes_truncates=self._takes_truncates
             )
@@ -252,7 +253,10 @@ class SinkTask:
                 self._conversion.use_columns(sink.json_columns)
             if isinstance(sink, LakeSink) and sink.typed_topics is not None:
                 self._conversion.restore_types(sink.typed_topics)
-            if isinstance(sink, FingerprintingSink) and sink.views is not None:
+            if isinstance(sink, ReplicaSink):
+                types = RestoredTypes(self._config.key_converter, self._config.value_converter, chain, ())
+                sink.with_types = types.restore
+            if isinstance(sink, ReplicaSink) and sink.views is not None:
                 self._views, self._conversion.views = ViewWatch(self._read_views, chain, sink.views), sink.views
             self._consumer = self._connection.consumer(
                 {
@@ -501,7 +505,7 @@ class SinkTask:
         draining = is_ending or (self._task.is_draining and not is_retry)
         if (is_ending or time.monotonic() >= self._commit_due_s) and self._commit(draining=draining):
             self._commit_due_s = time.monotonic() + self._commit_s
-            if isinstance(self._sink, FingerprintingSink):
+            if isinstance(self._sink, ReplicaSink):
                 with self._delivery.calls:
                     self._sink.check_target()
                     self._task.differences = self._sink.differences()
@@ -523,7 +527,7 @@ class SinkTask:
 
     def _check_idle_replicas(self) -> None:
         topics = self._incomplete.unexamined(self._task.held.paused)
-        if topics and isinstance(self._sink, FingerprintingSink):
+        if topics and isinstance(self._sink, ReplicaSink):
             self._delivery.await_in_flight()
             self._incomplete.check_idle(self._sink, topics)
             self._commit_due_s = 0.0  # the next commit puts a wrong replica into the status
@@ -669,10 +673,10 @@ class SinkTask:
             self._views.before_batch({place.topic for place in after})
         began_s = time.monotonic()
         converted = self._conversion.convert(messages, after, groups)
+        if isinstance(self._sink, ReplicaSink) and self._incomplete.has_gaps(after):
+            self._delivery.await_in_flight()
+            self._incomplete.check_batch(self._sink, converted.records)
         if isinstance(self._sink, FingerprintingSink):
-            if self._incomplete.has_gaps(after):
-                self._delivery.await_in_flight()
-                self._incomplete.check_batch(self._sink, converted.records)
             # Advance the history only after the conversion has succeeded. If the registry is unavailable, the
             # conversion fails, and this method is later called with the same batch.
             self._history.advance({place: group[0].offset() for place, group in groups.items()}, after)
@@ -746,7 +750,7 @@ class SinkTask:
         self._assigned = set(places)
         self._ever_assigned |= self._assigned
         self._deleted.assign(stored)
-        if isinstance(self._sink, FingerprintingSink) and self._sink.keeps_replicas and places and not self._unopened:
+        if isinstance(self._sink, ReplicaSink) and self._sink.keeps_replicas and places and not self._unopened:
             self._incomplete.add(self._deleted.check_start(self._cluster, group_of(self._config.name), places))
         self._remote_wait.assign(stored)
         self._paused -= self._assigned

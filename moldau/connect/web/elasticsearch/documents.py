@@ -17,7 +17,7 @@ import re
 from collections.abc import Mapping
 from datetime import UTC, date, datetime
 from functools import lru_cache
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -39,6 +39,15 @@ _MILLIS = range(10**11, 10**13)
 _LOG_FIELDS = frozenset({"timestamp", "severity", "message"})
 _ZONED_ISO = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:]{8}[.][0-9]{1,9}(?:Z|[+-][0-9]{2}:[0-9]{2})")
 _VERSION = re.compile(rb"\s*[0-9]{1,19}\s*")
+_ROW_ENCODER = msgspec.json.Encoder(decimal_format="number")  # It writes times as ISO 8601, with all their digits.
+
+
+class Stamp(NamedTuple):
+    """Places a record of a captured table among the table's snapshots and truncates."""
+
+    topic: str
+    snapshot: int | None  # the snapshot of the row that the record writes, or None if it writes no row
+    finished: int  # the rows of earlier snapshots are gone; 0 if the record does not say so
 
 
 class Action(msgspec.Struct, frozen=True, gc=False):
@@ -50,6 +59,8 @@ class Action(msgspec.Struct, frozen=True, gc=False):
     schema: Schema | None = None
     has_millis: bool = False  # whether the field `timestamp` has milliseconds since 1970
     is_keyed: bool = False  # whether `id` is the record's key
+    is_copy: bool = False  # whether the document is a row of a captured table or a view
+    stamp: Stamp | None = None
 
 
 def is_entry_list(schema: Schema, compact: bool) -> bool:
@@ -60,12 +71,14 @@ def is_entry_list(schema: Schema, compact: bool) -> bool:
 class Documents:
     """Encodes records as bulk actions. An action depends only on its record, so a retry produces the same action."""
 
-    def __init__(self, settings: ElasticsearchSettings) -> None:
+    def __init__(self, settings: ElasticsearchSettings, *, is_copy: bool = False) -> None:
         # Copy the settings that are needed for each record, because plain attributes are faster to read.
         self._settings = settings
         self._is_stream = settings.is_stream
         self._is_dated = "${timestamp}" in settings.name_format
-        self._ignores_keys = settings.ignores_keys
+        self._is_copy = is_copy
+        self._ignores_keys = False if is_copy else settings.ignores_keys
+        self._nulls = settings.nulls_in_copies if is_copy else settings.nulls
         self._keyless = frozenset(settings.keyless_topics)
         if self._is_stream:
             self._kind = "create"
@@ -103,9 +116,9 @@ class Documents:
             value = msgspec.json.decode(value)
         is_keyed = self.is_keyed(record)
         if value is None:
-            if settings.nulls == "fail":
+            if self._nulls == "fail":
                 raise Invalid("its value is null; set behavior.on.null.values to ignore or delete")
-            if settings.nulls == "ignore" or record.key is None or not is_keyed:
+            if self._nulls == "ignore" or record.key is None or not is_keyed:
                 return None
             return self.deletion(record, epoch)
         if not isinstance(value, dict):
@@ -128,7 +141,7 @@ class Documents:
         else:
             name = _key_id(record.key) if is_keyed else self._offset_id(record, part, epoch)
         has_millis = _is_millis(value.get("timestamp"))
-        action = Action(self._kind, self._index(record, value), name, mapped, has_millis, is_keyed)
+        action = Action(self._kind, self._index(record, value), name, mapped, has_millis, is_keyed, self._is_copy)
         source = json_line(document, schema)
         if self._kind == "update":
             source = b'{"doc":%b,"doc_as_upsert":true}' % source
@@ -138,6 +151,34 @@ class Documents:
         """Return the line and the action that delete the document with the record's key."""
         action = Action("delete", self._index(record, {}), _key_id(record.key), is_keyed=True)
         return self._action_line(action, record, epoch), action
+
+    def captured_row(self, record: SinkRecord, stamp: Stamp, *, is_partial: bool = False) -> tuple[bytes, Action]:
+        """Return the lines and the action that write a row of a captured table, or delete it if the value is null.
+
+        A partial row is merged into its document. Such an update raises the version by itself, so that the version
+        could overtake the offsets. These actions therefore have no version, and rely on their order.
+        """
+        schema = record.value_schema
+        if self._settings.ignores_schemas or record.topic in self._settings.schemaless_topics:
+            schema = None
+        kind = "update" if is_partial else self._kind
+        kind = "delete" if record.value is None else kind
+        action = Action(kind, self.index_of(record.topic), _key_id(record.key), schema, is_copy=True, stamp=stamp)
+        line = self._action_line(action, record, 0)
+        if record.value is None:
+            return line, action
+        document = _for_mapping(record.value, schema, self._settings.compact_maps)
+        if self._dots is not None:
+            document = _without_dots(document, self._dots)
+        content = {"doc": document, "doc_as_upsert": True} if kind == "update" else document
+        try:
+            return b"%b\n%b" % (line, _ROW_ENCODER.encode(content)), action
+        except TypeError as error:
+            raise Invalid(f"its row cannot be written as JSON: {error}") from None
+
+    def index_of(self, topic: str) -> str:
+        """Return a topic's index, if its name has no time. Raise Invalid if the settings give the topic no index."""
+        return self._cached_name(topic)
 
     def _with_readable_times(self, record: SinkRecord, value: dict[str, Any]) -> dict[str, Any]:
         """Rewrite a log record's time fields as ISO 8601 in UTC, keeping all their digits.

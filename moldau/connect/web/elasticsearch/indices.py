@@ -73,21 +73,25 @@ class Indices:
             return
         name = quote(action.index, safe="")
         mapping = self._mapping(action)
-        response = self._request("GET", f"/{name}/_mapping")
+        response = self.request("GET", f"/{name}/_mapping")
         if response.status == HTTPStatus.NOT_FOUND:
             if settings.resources:
                 raise ConnectorTaskFailed(f"{action.index} does not exist; check topic.to.external.resource.mapping")
             if settings.is_stream:
                 self._report(action, self._create_stream(action.index, mapping))
             else:
-                self._report(action, self._request("PUT", f"/{name}", {"mappings": mapping}))
+                self._report(action, self.request("PUT", f"/{name}", {"mappings": mapping}))
         elif response.status != HTTPStatus.OK:
             self._report(action, response)
         elif mapping and _has_no_mapping(response.body, action.index):
-            self._report(action, self._request("PUT", f"/{name}/_mapping", mapping))
+            self._report(action, self.request("PUT", f"/{name}/_mapping", mapping))
         if len(self._known) >= _KNOWN_MAX:
             self._known.clear()
         self._known.add(action.index)
+
+    def properties(self, schema: Schema) -> dict[str, Any]:
+        """Return the mapping of each field of a struct."""
+        return dict(self._field(schema).get("properties", {}))
 
     def _create_stream(self, stream: str, mapping: dict[str, Any]) -> HttpResponse:
         """Create a data stream, and an index template for it if none matches.
@@ -95,21 +99,21 @@ class Indices:
         Elasticsearch has built-in templates for logs-*-* and metrics-*-*, but OpenSearch has none.
         """
         name = quote(stream, safe="")
-        response = self._request("PUT", f"/_data_stream/{name}")
+        response = self.request("PUT", f"/_data_stream/{name}")
         if b"no matching index template" not in response.body:
             return response
         mapping.get("properties", {}).pop("@timestamp", None)
         template = {"index_patterns": [stream], "data_stream": {}, "template": {"mappings": mapping}}
-        response = self._request("PUT", f"/_index_template/moldau-{name}", template)
+        response = self.request("PUT", f"/_index_template/moldau-{name}", template)
         # Fail here, because sending documents would create an ordinary index instead of a data stream.
         if response.status != HTTPStatus.OK:
             raise ConnectorTaskFailed(
                 f"the data stream {stream} needs an index template with `data_stream`; create one yourself. The "
                 f"sink's attempt failed: {self.endpoint.describe(response)}"
             )
-        return self._request("PUT", f"/_data_stream/{name}")
+        return self.request("PUT", f"/_data_stream/{name}")
 
-    def _request(self, method: str, path: str, content: Any = None) -> HttpResponse:
+    def request(self, method: str, path: str, content: Any = None) -> HttpResponse:
         """Send a request about an index and return the response. Raise an error for an outage or a failed login."""
         response = self.endpoint.request(method, path, None if content is None else msgspec.json.encode(content))
         if response.status in (401, 408, 429, 502, 503, 504):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import re
+from collections.abc import Mapping
 
 from moldau.client.net.http_client import BaseUrl
 from moldau.connect.settings import BadSettings, Secret, Setting, checking
@@ -164,7 +165,8 @@ class ElasticsearchSettings(ConnectionSettings):
         str,
         "fail",
         allowed=["fail", "ignore", "delete"],
-        doc="Whether a tombstone is a bad record, is skipped, or deletes its key's document.",
+        doc="Whether a tombstone is a bad record, is skipped, or deletes its key's document. In the copy of a captured "
+        "table or a view, the default is `delete`.",
     )
     malformed = Setting(
         "behavior.on.malformed.documents",
@@ -188,6 +190,24 @@ class ElasticsearchSettings(ConnectionSettings):
         "auto.create.indices.at.start", bool, False, doc="No effect: an index is created for its first document."
     )
     logs_sensitive = Setting("log.sensitive.data", bool, False, doc="No effect: use errors.log.enable.")
+
+    def __init__(self, name: str, settings: Mapping[str, str]) -> None:
+        self._given_settings = frozenset(settings)
+        super().__init__(name, settings)
+
+    @property
+    def allows_copies(self) -> bool:
+        """Whether the settings allow an index that has one document for each row of a captured table or a view."""
+        appends = self.is_stream or self.generates_ids or self.ignores_keys or "${timestamp}" in self.name_format
+        wants_versions = self.version_header or (
+            self.has_versions and "external.version.enable" in self._given_settings
+        )
+        return not (appends or wants_versions)
+
+    @property
+    def nulls_in_copies(self) -> str:
+        """What a tombstone does in a copy. By default, it deletes the document."""
+        return self.nulls if "behavior.on.null.values" in self._given_settings else "delete"
 
     def check(self) -> None:
         """Derive the servers and the index name format. Raise BadSettings for invalid or conflicting settings."""

@@ -5,12 +5,18 @@ from __future__ import annotations
 import logging
 import sys
 from collections.abc import Sequence
+from http import HTTPStatus
 
 from moldau.connect.batching import TargetUnavailable
 from moldau.connect.log_records import is_log_record
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
+from moldau.connect.replicas import ReplicaSink
+from moldau.connect.runtime.sink.captured_rows import PlaceholderFilter
+from moldau.connect.runtime.sink.declarations import is_captured
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.web.base import Item, Limits, WebSink
+from moldau.connect.web.elasticsearch.copied_indices import CopiedIndices
+from moldau.connect.web.elasticsearch.copies import Copies
 from moldau.connect.web.elasticsearch.documents import Action, Documents
 from moldau.connect.web.elasticsearch.indices import Indices
 from moldau.connect.web.elasticsearch.responses import (
@@ -27,6 +33,7 @@ from moldau.connect.web.elasticsearch.strict_mappings import StrictMappings
 from moldau.connect.web.endpoint import Endpoint, retry_after_s
 from moldau.connect.web.settings import secret_text
 from moldau.core.net.http_client import HttpResponse
+from moldau.serialization.repeated_records import CARRIER
 from moldau.serialization.retractions import is_retraction
 
 logger = logging.getLogger("moldau.connect")
@@ -38,14 +45,22 @@ _REPLACES = (
 _OBJECT_CONFLICTS = ("must be of type object", "non object mapping", "as object, but found a concrete value")
 
 
-class ElasticsearchSink(ElasticsearchSettings, WebSink):
+class ElasticsearchSink(ElasticsearchSettings, WebSink, ReplicaSink):
     """Indexes records in Elasticsearch or OpenSearch, without duplicates."""
 
     reads_log_keys = True
     reads_history_epochs = True
 
+    _copies: Copies | None = None
+    _has_copies = False  # whether the current batch has records for a copy
+
     def connect(self) -> tuple[Endpoint, Limits]:
-        endpoint = Endpoint(
+        endpoint = self._new_endpoint()
+        self._indices = Indices(self, endpoint, self.require_success)
+        return endpoint, Limits(self.batch_size, self.batch_bytes if self.batch_bytes >= 0 else sys.maxsize)
+
+    def _new_endpoint(self) -> Endpoint:
+        return Endpoint(
             self.servers,
             self.login() | self.headers(),
             self.tls_context,
@@ -54,13 +69,54 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
             idle_ms=self.idle_ms,
             secrets=[secret_text(self.password), secret_text(self.api_key)],
         )
-        self._indices = Indices(self, endpoint, self.require_success)
-        return endpoint, Limits(self.batch_size, self.batch_bytes if self.batch_bytes >= 0 else sys.maxsize)
 
     def start(self) -> None:
         self._documents = Documents(self)
         self._strict = StrictMappings(self.name, self.counts)
         super().start()
+        if self.keeps_replicas:
+            self._start_copies()
+
+    def _start_copies(self) -> None:
+        """Ask the worker for the views, truncates and placeholders that copies need."""
+        self.views = {}
+        self.takes_truncates = True
+        self.omits_placeholders = False
+        self._placeholders = PlaceholderFilter(self.name, self.counts, in_envelopes=True)
+        self._copied = CopiedIndices(self._indices)
+        # The task's thread has its own connection, because a bulk request may be running in another thread.
+        lookups = CopiedIndices(Indices(self, self._new_endpoint(), self.require_success), self._copied.states)
+        self._copies = Copies(self, lookups, self.views)
+
+    def stop(self) -> None:
+        super().stop()
+        if self._copies is not None:
+            self._copies.indices.close()
+
+    @property
+    def keeps_replicas(self) -> bool:
+        return self.follows_declarations and self.allows_copies
+
+    def replica_for(self, record: SinkRecord) -> str | None:
+        return self._copies.index_for(record) if self._copies and is_captured(record) else None
+
+    def replica_of(self, topic: str, *, is_declared: bool) -> str | None:
+        return self._copies.index_of_empty(topic) if self._copies and is_declared else None
+
+    def mark_incomplete(self, replica: str, partition: int, snapshot: int) -> None:
+        del partition
+        assert self._copies is not None
+        self._copies.indices.mark_incomplete(replica, snapshot)
+
+    def differences(self) -> str:
+        return self._copies.differences() if self._copies else ""
+
+    def put(self, records: Sequence[SinkRecord]) -> None:
+        # Look up all indices first, so that an outage leaves none of the records queued.
+        self._has_copies = self._copies is not None and self._copies.look_up(records)
+        if self._copies is not None and not self._has_copies:
+            records = self._placeholders.filtered(records)
+        super().put(records)
 
     def takes_repeated_rows(self, topic: str) -> bool:
         """Return whether a row that is sent again replaces its document, instead of adding a duplicate."""
@@ -81,6 +137,12 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
     def encode(self, record: SinkRecord, part: int) -> tuple[bytes, Action] | None:
         """Encode a record as an Elasticsearch bulk action. Return None for an ignored tombstone."""
         epoch = self.history_epochs.get((*record.origin, record.offset), 0) if self.history_epochs else 0
+        if self._copies is not None and self._has_copies:
+            if self._copies.index_for(record) is not None:
+                return self._copies.encode(record, self.with_types, epoch)
+            (record,) = self._placeholders.filtered([record])
+        if record.headers and CARRIER in record.headers:
+            return None
         if (
             record.headers
             and self.handles_revisions
@@ -97,7 +159,7 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
 
     def send(self, items: Sequence[Item]) -> HttpResponse:
         for item in items:
-            self._indices.prepare(item.route)
+            (self._indices if item.route.stamp is None else self._copied).prepare(item.route)
         body = b"\n".join([item.payload for item in items]) + b"\n"
         response = self.endpoint.request("POST", "/_bulk", body, "application/x-ndjson")
         error = request_error(response)
@@ -105,6 +167,8 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
             raise TargetUnavailable(self.endpoint.describe(response), retry_after_s(response))
         if advice := setup_advice(error):
             raise ConnectorTaskFailed(f"{self.endpoint.describe(response)}; {advice}. No record was skipped")
+        if self._copies is not None and response.status == HTTPStatus.OK:
+            self._copied.remove_gone_rows(item.route for item in items)
         return response
 
     def accepted(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
@@ -182,7 +246,8 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
         if self.ignores_keys is not None or _REPLACES in self.reminders.logged:
             return
         for item, result in zip(items, results, strict=True):
-            if result.result == "updated" and item.route.is_keyed and item.route.kind == "index":
+            action: Action = item.route
+            if result.result == "updated" and action.is_keyed and action.kind == "index" and not action.is_copy:
                 self._remind(_REPLACES, item)
                 return
 
