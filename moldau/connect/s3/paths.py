@@ -184,6 +184,12 @@ class Paths:
         return [tombstones if record.value is None else path for record, path in zip(records, paths, strict=True)]
 
     @property
+    def needs_fields(self) -> bool:
+        """Whether a record's path or time comes from a field of its value."""
+        has_times = self._is_timed or self._settings.rotate_ms > 0
+        return self._kind == "Field" or (has_times and self._settings.extractor == "RecordField")
+
+    @property
     def takes_columns(self) -> bool:
         """Whether the settings allow `common_directory`."""
         needs_records = self._kind == "Field" or (self._is_timed and self._settings.extractor == "Record")

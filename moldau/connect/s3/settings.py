@@ -207,7 +207,8 @@ class S3Settings(Connector):
         str,
         "fail",
         allowed=["fail", "ignore", "write"],
-        doc="With `fail`, a tombstone is a bad record. `write` stores its key in the tombstone directory.",
+        doc="With `fail`, a tombstone is a bad record. `write` stores its key in the tombstone directory. "
+        "With the defaults of 0.7, the tombstone after a captured table's delete event is skipped by default.",
     )
     tombstone_directory = Setting("tombstone.encoded.partition", str, "tombstone", doc="The directory of tombstones.")
     stores_keys = Setting(
@@ -314,6 +315,7 @@ class S3Settings(Connector):
                 normalized[key] = _PACKAGE.sub("", value.strip()).removesuffix("TimestampExtractor")
             else:
                 normalized[key] = value
+        self.sets_null_values = "behavior.on.null.values" in normalized
         with collecting(problems):
             super().__init__(name, normalized)
         if problems:

@@ -23,6 +23,7 @@ from moldau.connect.connector import BadRecords
 from moldau.connect.fingerprinting import FingerprintingSink, LastRecord
 from moldau.connect.record_groups import by_origin, values_of
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
+from moldau.connect.runtime.sink.declarations import is_captured
 from moldau.connect.s3.commits import RECORD, Commit, PartitionCommits
 from moldau.connect.s3.formats import Bytes, FileFormat, JsonLines
 from moldau.connect.s3.paths import Paths, escaped, joined
@@ -58,6 +59,11 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink, LakeSink):
     def commit_delay_ms(self) -> int:
         return longest_open_ms(self)
 
+    @property
+    def _has_plain_events(self) -> bool:
+        """Whether the format stores change events as they are, like the file sink. Parquet has a history instead."""
+        return self.format in ("JsonFormat", "AvroFormat")
+
     def check(self) -> None:
         super().check()
         for package in ["obstore", *["pyarrow"] * ("ParquetFormat" in self.formats.values())]:
@@ -87,6 +93,7 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink, LakeSink):
             self.views = self.lake.views
         elif self.format == "ParquetFormat":
             self._capture_warning = CaptureWarning(self.name)
+        self.omits_placeholders = self._has_plain_events
 
     def open_bucket(self) -> Bucket:
         from moldau.connect.s3.bucket import open_bucket
@@ -120,6 +127,10 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink, LakeSink):
 
     def takes_repeated_rows(self, topic: str) -> bool:
         return self.lake is not None and self.lake.keeps_history(topic)
+
+    def keeps_history(self, topic: str) -> bool:
+        del topic
+        return self._has_plain_events and not self._paths.needs_fields  # A truncate event has no row to give a path.
 
     def differences(self) -> str:
         return self.lake.problem if self.lake else ""
@@ -174,9 +185,15 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink, LakeSink):
                 break
             records = self._stable.fitted(records, conflicts)
             plans = self._plan(records, now_ms)
-        if self.null_values == "ignore" and (tombstones := values_of(records).count(None)):
+        if self.null_values != "write" and (tombstones := values_of(records).count(None)):
             self.counts["ignored_tombstones"] += tombstones
         return plans
+
+    def _skips(self, tombstone: SinkRecord) -> bool:
+        """Return whether to skip a tombstone. A captured table's tombstone only repeats the delete event before it."""
+        if self.sets_null_values:
+            return self.null_values == "ignore"
+        return self.follows_declarations and self._has_plain_events and self.keeps_envelopes and is_captured(tombstone)
 
     def _plan(self, records: Sequence[SinkRecord], now_ms: int) -> dict[TopicPartition, list[Run]]:
         """Encode the records of each partition. Raise BadRecords if some cannot be written."""
@@ -188,8 +205,7 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink, LakeSink):
         kept = records
         if NoneType in classes and self.null_values != "write":
             kept = [record for record in records if record.value is not None]
-            if self.null_values == "fail":
-                reasons = {id(record): _TOMBSTONE for record in records if record.value is None}
+            reasons = {id(record): _TOMBSTONE for record in records if record.value is None and not self._skips(record)}
         groups = by_origin(kept)
 
         def reject(record: SinkRecord, why: str) -> None:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import io
 import json
 from collections import Counter
 from uuid import uuid4
 
+import fastavro
 import pytest
+from obstore.store import MemoryStore
 
 from moldau.client.config import Connection
 from moldau.connect.converters.types_header import CAPTURE_HEADER
@@ -18,12 +21,22 @@ from moldau.serialization.repeated_records import CARRIER
 from moldau.testing import ThreadedBroker
 from tests.connect.converters.captured import UNWRAP
 from tests.connect.sql.conftest import Target
+from tests.support.apps import s3_memory
 from tests.support.apps.connect_rig import ConnectRig
+from tests.support.apps.web_server import Reply, WebServer
 from tests.support.stored_topics import Sent, Topics
 
 CAPTURED = (CAPTURE_HEADER, b"postgresql")
 SOURCE = {"connector": "postgresql", "name": "db", "schema": "public", "table": "t"}
 HISTORY = UNWRAP | {"transforms.unwrap.delete.tombstone.handling.mode": "rewrite", "transforms.unwrap.add.fields": "op"}
+S3 = "tests.support.apps.s3_memory:MemoryS3Sink"
+HISTORY_OF_DELETES = [
+    ("c", {"id": 1, "text": "a"}),
+    ("u", {"id": 1}),
+    ("t", None),
+    ("c", {"id": 2, "text": "b"}),
+    ("d", None),
+]
 
 
 def event(operation, key, text):
@@ -62,12 +75,17 @@ def run(tmp_path_factory):
         topics = Topics(broker.bootstrap_servers)
         topics.new([sent("c", 1, "a"), sent("u", 1, PLACEHOLDER), truncate, later], name="t")
         topics.new([sent("u", n % 10, str(n)) for n in range(300)], name="many")
+        deleted = sent("d", 2, None)
+        deleted = deleted._replace(value=deleted.value | {"before": {"id": 2}, "after": None})
+        changes = [sent("c", 1, "a"), sent("u", 1, PLACEHOLDER), truncate, later, deleted, deleted._replace(value=None)]
+        topics.new(changes, name="deletes")
         topics.new([{"n": 1}] * 300, name="plain")
         rig = ConnectRig(tmp_path_factory.mktemp("rows"), Connection.build(broker.bootstrap_servers, "", "", {}))
 
-        def run(kind, settings):
+        def run(kind, settings, problem=None):
             config = {"name": uuid4().hex, "connector.class": kind, "topics": "t", "defaults": "0.7"}
-            assert rig.once(config | settings).failure is None
+            failure = rig.once(config | settings).failure
+            assert failure is None if problem is None else problem in str(failure)
 
         yield run
 
@@ -98,3 +116,47 @@ def test_sql_history_has_the_truncate_and_a_copy_applies_it(run, tmp_path):
     assert target.sql("SELECT * FROM t") == [(2, "b")]
     assert target.sql("SELECT * FROM many ORDER BY id") == [(n, str(290 + n)) for n in range(10)]
     assert target.sql("SELECT count(*) FROM plain") == [(300,)]
+
+
+@pytest.mark.slow
+def test_http_target_gets_truncates_and_no_placeholder(run):
+    def events(settings):
+        with WebServer(lambda _: Reply(200)) as server:
+            run("HttpSink", {"topics": "deletes", "http.api.url": server.url, "request.body.format": "json"} | settings)
+            return [(event["op"], event["after"]) for request in server.requests for event in json.loads(request.body)]
+
+    assert events({}) == HISTORY_OF_DELETES
+    assert events({"defaults": "0.6"})[1:3] == [("u", {"id": 1, "text": PLACEHOLDER}), HISTORY_OF_DELETES[3]]
+
+
+@pytest.fixture
+def bucket(monkeypatch):
+    monkeypatch.setattr(s3_memory.MemoryS3Sink, "store", store := MemoryStore())
+    return store
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("form", ["JsonFormat", "AvroFormat"])
+def test_s3_gets_truncates_and_survives_a_delete(run, bucket, form):
+    run(S3, s3_memory.SETTINGS | {"topics": "deletes", "format.class": form})
+    events = []
+    for content in s3_memory.objects(bucket).values():
+        events += (
+            map(json.loads, content.splitlines()) if form == "JsonFormat" else fastavro.reader(io.BytesIO(content))
+        )
+    stored = [(event["op"], event["after"]) for event in events]
+    assert sorted(stored, key=str) == sorted(HISTORY_OF_DELETES, key=str)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("settings", [{"defaults": "0.6"}, {"behavior.on.null.values": "fail"}, UNWRAP])
+def test_s3_stops_at_a_tombstone_that_may_matter(run, bucket, settings):
+    run(S3, s3_memory.SETTINGS | {"topics": "deletes", "format.class": "JsonFormat"} | settings, "is a tombstone")
+
+
+@pytest.mark.slow
+def test_s3_skips_a_truncate_that_has_no_directory(run, bucket):
+    by_field = {"partitioner.class": "FieldPartitioner", "partition.field.name": "id"}
+    run(S3, s3_memory.SETTINGS | {"format.class": "JsonFormat"} | by_field | HISTORY)
+    lines = b"".join(s3_memory.objects(bucket).values()).splitlines()
+    assert [json.loads(line).get("text") for line in lines] == ["a", None, "b"]
