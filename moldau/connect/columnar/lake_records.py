@@ -15,6 +15,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Collection, Container, Hashable, Mapping, Sequence
+from itertools import filterfalse
 from typing import Any, Protocol
 
 from msgspec import structs
@@ -138,7 +139,9 @@ class LakeRecords:
         reasons = {}
         for index, record in enumerate(records):
             try:
-                if (result := self._prepared(structs.replace(record, value=parsed(record.value)))) is not None:
+                value = parsed(record.value)
+                result = self._prepared(record if value is record.value else structs.replace(record, value=value))
+                if result is not None:
                     prepared[index] = result
             except ValueError as error:
                 reasons[index] = str(error)
@@ -226,7 +229,7 @@ class LakeRecords:
             return structs.replace(record, value=value)
         if version is None and _UNCHANGED not in value:
             return structs.replace(record, value=value)
-        added = tuple(name for name in value if name not in schema.fields)
+        added = tuple(filterfalse(schema.fields.__contains__, value))
         schema, convert = self._types.get(schema, added, names, version)
         unfit: Unfit = {}
         value = convert(value, unfit) if convert else value

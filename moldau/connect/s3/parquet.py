@@ -22,7 +22,7 @@ from moldau.connect.columnar.column_types import ColumnType
 from moldau.connect.columnar.lake_types import LOCAL_TIMESTAMP
 from moldau.connect.columnar.values import Mixed
 from moldau.connect.converters.logical_types import PRECISION
-from moldau.connect.converters.registry.value_mapper import ValueMapper
+from moldau.connect.converters.registry.value_mapper import Mapper, ValueMapper
 from moldau.connect.records import Schema
 from moldau.connect.s3.formats import Chunk, FileFormat
 from moldau.connect.s3.settings import S3Settings
@@ -223,6 +223,10 @@ class _Values(ValueMapper):
     def union(self, schema: Schema) -> None:
         """Return None, so that a union is converted like an ordinary struct."""
         del schema
+
+    def scalar(self, schema: Schema) -> Mapper | None:
+        """Return a scalar's conversion. Integers need none, because Arrow checks their range."""
+        return None if schema.type.startswith("int") else super().scalar(schema)
 
     def map_of(self, schema: Schema, pairs: list[tuple[Any, Any]]) -> Any:
         del schema

@@ -10,6 +10,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from datetime import datetime, time
 from decimal import Decimal
+from types import NoneType
 from typing import Any
 
 from moldau.connect.converters.inference import CLASSES_OF_TYPE
@@ -109,11 +110,20 @@ class ValueMapper(ABC):
         key = self.mapper(schema.keys or Schema("string"))
         return lambda value: self.map_of(schema, [(key(name), item(entry)) for name, entry in value.items()])
 
+    def _ready_classes(self, schema: Schema) -> tuple[type, ...]:
+        """Return the classes of values that `mapper` would return unchanged. Skipping that call saves much time."""
+        is_plain = schema.type in CLASSES_OF_TYPE and self.scalar(schema) is None
+        classes = _CLASSES[schema.type] if is_plain else ()
+        return (*classes, NoneType) if schema.optional and schema.default is None else classes
+
     def _struct(self, schema: Schema) -> Mapper:
         """Return a function that checks and maps each field of a struct, and names the field in errors."""
         written = {} if self._scrubs is None else field_names(schema.fields, self._scrubs)
-        fields = {name: (written.get(name, name), self.mapper(field)) for name, field in schema.fields.items()}
-        nulls = dict.fromkeys(target for target, _ in fields.values())
+        fields = {
+            name: (written.get(name, name), self._ready_classes(field), self.mapper(field))
+            for name, field in schema.fields.items()
+        }
+        nulls = dict.fromkeys(target for target, _, _ in fields.values())
         finish = self.struct(schema)
         # Required fields and fields with a default are processed even if the value lacks them. Other missing fields are
         # skipped. This saves time with inferred schemas, whose records lack most fields.
@@ -126,9 +136,9 @@ class ValueMapper(ABC):
             for name, item in (always | value if always else value).items():
                 if name not in fields:
                     raise FieldMismatch("the schema has no such field", str(name))
-                target, convert = fields[name]
+                target, ready, convert = fields[name]
                 try:
-                    row[target] = convert(item)
+                    row[target] = item if type(item) in ready else convert(item)
                 except FieldMismatch as error:
                     raise FieldMismatch(error.problem, f"{name}.{error.path}".rstrip(".")) from None
                 except ValueError as error:

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
+from operator import itemgetter
 from typing import Any, NamedTuple
 
 import msgspec
@@ -28,9 +29,10 @@ from moldau.connect.declared_views import NO_VIEW, SinkView
 from moldau.connect.records import Schema, SinkRecord
 from moldau.serialization.changes.placeholder import PLACEHOLDER, Placeholder
 from moldau.serialization.changes.snapshot_marks import RENAMES_HEADER, SNAPSHOT_HEADER, find_mark
-from moldau.serialization.changes.wrappers import is_table_change, names_connector
+from moldau.serialization.changes.wrappers import is_table_change
 
 _CAPTURE_HEADERS = frozenset({CAPTURE_HEADER, SNAPSHOT_HEADER, RENAMES_HEADER})
+_NAME = itemgetter(0)
 _CACHED_HEADERS = 1000
 _PLACEHOLDER = Placeholder(PLACEHOLDER)
 
@@ -80,7 +82,7 @@ def declaration_of(record: SinkRecord, views: Mapping[str, SinkView] | None = No
 
 def is_captured(record: SinkRecord) -> bool:
     """Return whether a record comes from a captured table, even if a transform has removed its envelope."""
-    return _is_event(record) or any(name in _CAPTURE_HEADERS for name, _ in record.headers)
+    return not _CAPTURE_HEADERS.isdisjoint(map(_NAME, record.headers)) or _is_event(record)
 
 
 def captured_key(record: SinkRecord) -> tuple[str, ...]:
@@ -139,4 +141,4 @@ def parse_renames(header: bytes) -> tuple[DeclaredRename, ...]:
 
 
 def _is_event(record: SinkRecord) -> bool:
-    return names_connector(record.value) and is_table_change(record.value)
+    return is_table_change(record.value) and "connector" in record.value["source"]
