@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from abc import ABC
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from moldau.connect.connector import SinkConnector
 from moldau.connect.declared_views import SinkView
 from moldau.connect.records import SinkRecord
+
+if TYPE_CHECKING:
+    from moldau.connect.runtime.routing import TopicRoutes
 
 
 class ReplicaSink(SinkConnector, ABC):
@@ -17,6 +21,7 @@ class ReplicaSink(SinkConnector, ABC):
     views: dict[str, SinkView] | None = None
     # Set by the worker. It gives a record the types from its headers, for a sink that wants them only in its replicas.
     with_types: Callable[[SinkRecord], SinkRecord] = staticmethod(lambda record: record)
+    routes: TopicRoutes | None = None  # Set by the worker. It predicts the names of topics after the transforms.
 
     @property
     def keeps_replicas(self) -> bool:

@@ -141,10 +141,25 @@ def test_an_empty_index_becomes_a_copy_and_keeps_its_mapping(index: Index) -> No
 
 
 def test_stored_metadata_is_read(index: Index) -> None:
-    mappings = {"_meta": {"moldau": {"finished": {"t": 5}, "incomplete": 20}}}
+    own = {"properties": {"topic": {"type": "keyword"}, "snapshot": {"type": "long"}, "unfit": {"type": "text"}}}
+    mappings = {"_meta": {"moldau": {"finished": {"t": 5}, "incomplete": 20}}, "properties": {"moldau": own}}
     index.search.call("PUT", f"/{index.name}", {"mappings": mappings})
     assert "may lack rows" in index.write([change("c", 1, n=1)]).sink.differences()
     assert index.write([change("r", 1, SnapshotMark(21, "t", SnapshotState.LAST), n=1)]).sink.differences() == ""
+
+
+def test_an_index_that_is_deleted_under_a_task_is_a_copy_again(index: Index, monkeypatch: pytest.MonkeyPatch) -> None:
+    put = ElasticsearchSink.put
+
+    def put_and_delete(sink: ElasticsearchSink, records: Sequence[SinkRecord]) -> None:
+        put(sink, records)
+        index.search.call("DELETE", f"/{index.name}")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(ElasticsearchSink, "put", put_and_delete)
+        index.write([change("c", 1, n=1)])
+    index.write([change("c", 2, n=2)])
+    assert index.rows == {"1": {"n": 1}, "2": {"n": 2}}
 
 
 def test_explicit_settings_win(search: SearchApi) -> None:
@@ -181,7 +196,7 @@ class TestInAWorker:
 
     def test_a_captured_table_needs_no_settings(self, cluster: tuple[Topics, ConnectRig], search: SearchApi) -> None:
         topics, rig = cluster
-        table = Table()
+        table = Table(settings={"topic.prefix": f"db{uuid.uuid4().hex}"})
         columns = [
             Column("id", schemas.INT32),
             Column("price", Schema("decimal", scale=2)),
@@ -211,6 +226,23 @@ class TestInAWorker:
         }
         assert self.run(rig, flattened, topic, UNWRAP) is None
         assert {key: row["text"] for key, row in flattened.rows.items()} == {"2": "long"}
+
+    @pytest.mark.parametrize(
+        ("router", "suffix", "key"),
+        [
+            ({"type": "RegexRouter", "regex": "(.*)", "replacement": "$1-all"}, "all", "1"),
+            ({"type": "TimestampRouter", "timestamp.format": "yyyy"}, "1970", '{"id": 1}'),
+        ],
+    )
+    def test_only_a_fixed_route_leads_to_a_copy(
+        self, cluster: tuple[Topics, ConnectRig], index: Index, router: dict[str, str], suffix: str, key: str
+    ) -> None:
+        topics, rig = cluster
+        record = change("c", 1, n=1)
+        topic = topics.new([Sent(record.value, record.key, timestamp=1, headers=dict(record.headers))])
+        settings = {f"transforms.route.{name}": value for name, value in router.items()}
+        assert self.run(rig, index, topic, settings | {"transforms": "route", "index": "${topic}"}) is None
+        assert list(index.search.documents(f"{topic}-{suffix}")) == [key]
 
     def test_a_view_loses_its_deleted_rows(
         self, cluster: tuple[Topics, ConnectRig], index: Index, tmp_path: Any

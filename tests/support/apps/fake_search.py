@@ -86,6 +86,8 @@ class FakeSearch(WebServer, SearchApi):
                 if name in self.indices:
                     raise _Refused(400, "resource_already_exists_exception")
                 self._create(name, content.get("mappings", {}))
+            case "DELETE", [name]:
+                del self.indices[name]
             case _, [name, _] if name not in self.indices:
                 raise _Refused(404, "index_not_found_exception")
             case "GET", [name, "_mapping"]:

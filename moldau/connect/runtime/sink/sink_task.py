@@ -256,6 +256,7 @@ class SinkTask:
             if isinstance(sink, ReplicaSink):
                 types = RestoredTypes(self._config.key_converter, self._config.value_converter, chain, ())
                 sink.with_types = types.restore
+                sink.routes = TopicRoutes(chain)
             if isinstance(sink, ReplicaSink) and sink.views is not None:
                 self._views, self._conversion.views = ViewWatch(self._read_views, chain, sink.views), sink.views
             self._consumer = self._connection.consumer(

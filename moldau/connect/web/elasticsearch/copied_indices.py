@@ -57,7 +57,6 @@ class CopiedIndices:
     def __init__(self, indices: Indices, states: dict[str, CopyState | None] | None = None) -> None:
         self.states = {} if states is None else states
         self._indices = indices
-        self._schemas: dict[str, Schema] = {}  # the schema of each index's latest row
         self._cleaned: dict[tuple[str, str], int] = {}  # by index and topic: this task has deleted all earlier rows
 
     def close(self) -> None:
@@ -113,22 +112,29 @@ class CopiedIndices:
         state = _state(mapping) or CopyState()
         self.states[index] = self._store(index, mapping, CopyState(state.finished, snapshot))
 
-    def prepare(self, action: Action) -> None:
-        """Add the columns of a captured row that the mapping lacks, unless the mapping forbids new fields."""
-        if action.schema is None or action.schema is self._schemas.get(action.index):
-            return
-        mapping = self._mapping(action.index)
-        known = mapping.get("properties", {})
-        missing = {name: field for name, field in self._indices.properties(action.schema).items() if name not in known}
-        if missing and str(mapping.get("dynamic", True)).lower() == "true":
-            self._content(self._request("PUT", action.index, "/_mapping", {"properties": missing}))
-        if len(self._schemas) > _KNOWN_MAX:
-            self._schemas.clear()
-            self._cleaned.clear()
-        self._schemas[action.index] = action.schema
+    def prepare(self, actions: Iterable[Action]) -> None:
+        """Add the columns of captured rows that a mapping lacks, unless it forbids new fields.
+
+        If an index was deleted, create it again as a copy. The cluster would create one that is no copy.
+        """
+        schemas: dict[str, dict[int, Schema | None]] = {}
+        for action in actions:
+            schemas.setdefault(action.index, {})[id(action.schema)] = action.schema
+        for index, of_index in schemas.items():
+            mapping = self._mapping(index)
+            if _state(mapping) is None:
+                self._store(index, mapping, CopyState())
+            columns: dict[str, Any] = {}
+            for schema in filter(None, of_index.values()):
+                columns = self._indices.properties(schema) | columns
+            missing = {name: field for name, field in columns.items() if name not in mapping.get("properties", {})}
+            if missing and str(mapping.get("dynamic", True)).lower() == "true":
+                self._content(self._request("PUT", index, "/_mapping", {"properties": missing}))
 
     def remove_gone_rows(self, actions: Iterable[Action]) -> None:
         """Delete the rows from before each table's latest truncate or snapshot. Call it after sending the actions."""
+        if len(self._cleaned) > _KNOWN_MAX:
+            self._cleaned.clear()
         stamps: dict[tuple[str, str], list[Stamp]] = {}
         for action in actions:
             if action.stamp is not None:
@@ -143,9 +149,8 @@ class CopiedIndices:
     def _advance(self, index: str, topic: str, finished: int) -> int:
         """Store a topic's finished snapshot unless the index knows a later one. Return the latest."""
         mapping = self._mapping(index)
-        stored = _state(mapping)  # It is missing if the index was deleted while the task ran.
-        state = stored or CopyState()
-        if stored is None or finished > state.finished.get(topic, 0):
+        state = _state(mapping) or CopyState()
+        if finished > state.finished.get(topic, 0):
             incomplete = None if finished > (state.incomplete or 0) else state.incomplete
             state = self._store(index, mapping, CopyState(state.finished | {topic: finished}, incomplete))
         self.states[index] = state

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from decimal import Decimal
 from typing import Any
@@ -20,6 +20,7 @@ from moldau.connect.columnar.values import plain_json, unfit_json
 from moldau.connect.declared_views import NO_VIEW, SinkView
 from moldau.connect.json_numbers import NON_FINITE, exact_number, non_finite_text
 from moldau.connect.records import Schema, SinkRecord
+from moldau.connect.replicas import ReplicaSink
 from moldau.connect.runtime.sink.declarations import (
     changed_row,
     is_captured,
@@ -47,12 +48,12 @@ _REPAIR = "run `moldau connector snapshot NAME TABLE`"
 
 
 class Copies:
-    """Finds and encodes one task's records for copies. The worker fills `views`."""
+    """Finds and encodes one task's records for copies."""
 
-    def __init__(self, settings: ElasticsearchSettings, indices: CopiedIndices, views: Mapping[str, SinkView]) -> None:
+    def __init__(self, sink: ReplicaSink, settings: ElasticsearchSettings, indices: CopiedIndices) -> None:
         self.indices = indices
+        self._sink = sink
         self._settings = settings
-        self._views = views
         self._documents = Documents(settings, is_copy=True)
         self._keyless = frozenset(settings.keyless_topics)
         self._deletes = settings.nulls_in_copies != "ignore"
@@ -72,12 +73,15 @@ class Copies:
             has_rows = is_captured(record) and (record.key is not None or is_truncate(record))
         else:
             has_rows = view.has_row_keys
-        index = self._index(record.topic) if has_rows else None
+        # If a transform spreads a topic over several indices, none of them has all changes of a row.
+        is_spread = record.original_topic is not None and record.topic != self._route(record.original_topic)
+        index = self._index(record.topic) if has_rows and not is_spread else None
         return index if index is not None and self.indices.claim(index) is not None else None
 
     def index_of_empty(self, topic: str) -> str | None:
         """Return the copy that a captured topic without records has or would get, or None."""
-        index = self._index(topic)
+        is_known = self._sink.routes is None or self._sink.routes.is_exact
+        index = self._index(self._route(topic)) if is_known else None
         return index if index is not None and self.indices.may_copy(index) else None
 
     def differences(self) -> str:
@@ -97,27 +101,26 @@ class Copies:
                 )
         return ""
 
-    def encode(
-        self, record: SinkRecord, with_types: Callable[[SinkRecord], SinkRecord], epoch: int
-    ) -> tuple[bytes, Action] | None:
+    def encode(self, record: SinkRecord, epoch: int) -> tuple[bytes, Action] | None:
         """Return the bulk lines and the action for a record of a copy, or None if it changes nothing."""
         record = structs.replace(record, value=parsed(record.value))
         if self._view(record) == NO_VIEW:
-            return self._captured(record, with_types)
+            return self._captured(record)
         value = None if is_retraction(record.headers) else record.value
         return self._documents.encode(structs.replace(record, key=_row_id(record.key), value=value), 0, epoch)
 
     def _view(self, record: SinkRecord) -> SinkView:
-        return self._views.get(record.original_topic or record.topic, NO_VIEW)
+        return (self._sink.views or {}).get(record.original_topic or record.topic, NO_VIEW)
+
+    def _route(self, topic: str) -> str:
+        return topic if self._sink.routes is None else self._sink.routes.route(topic)
 
     def _index(self, topic: str) -> str | None:
         with suppress(Invalid):  # The record is rejected when it is encoded.
             return None if topic in self._keyless else self._documents.index_of(topic)
         return None
 
-    def _captured(
-        self, record: SinkRecord, with_types: Callable[[SinkRecord], SinkRecord]
-    ) -> tuple[bytes, Action] | None:
+    def _captured(self, record: SinkRecord) -> tuple[bytes, Action] | None:
         """Encode a record of a captured table, with or without Debezium's envelope."""
         stamp = Stamp(record.origin.topic, None, self._finished_snapshot(record))
         is_event = is_table_change(record.value)
@@ -130,7 +133,7 @@ class Copies:
             deletion = structs.replace(record, key=name, value=None, value_schema=None)
             return self._documents.captured_row(deletion, stamp) if self._deletes else None
         snapshot = row_snapshot(record)
-        typed = with_types(record)
+        typed = self._sink.with_types(record)
         unchanged = unavailable_fields(typed)
         if unchanged and is_event and record.value["op"] != "u":
             self._lost_values[self._documents.index_of(record.topic), stamp.topic] = snapshot
@@ -162,9 +165,9 @@ class Copies:
                 unfit[name] = non_finite_text(float(value))
                 row[name] = None
         if unfit:
-            self._settings.counts["unfit_values"] += len(unfit)
+            self._sink.counts["unfit_values"] += len(unfit)
             message = "%s: an index cannot hold a value of %.200r, so it is in %s.unfit"
-            self._warnings.warn(message, self._settings.name, min(unfit), OWN_FIELD)
+            self._warnings.warn(message, self._sink.name, min(unfit), OWN_FIELD)
         return row, schema, unfit
 
     def _finished_snapshot(self, record: SinkRecord) -> int:
@@ -174,9 +177,9 @@ class Copies:
         if mark is not None and mark.topic == topic and not mark.routed:
             return mark.id if mark.is_finished and self._deletes else 0
         if is_truncate(record):
-            self._settings.counts["skipped_truncates"] += 1
+            self._sink.counts["skipped_truncates"] += 1
             message = "%s keeps the documents of a truncated table, because other tables may share its topic %s"
-            self._warnings.warn(message, self._settings.name, topic, key=topic)
+            self._warnings.warn(message, self._sink.name, topic, key=topic)
         return 0
 
 

@@ -149,7 +149,7 @@ class Documents:
 
     def deletion(self, record: SinkRecord, epoch: int) -> tuple[bytes, Action]:
         """Return the line and the action that delete the document with the record's key."""
-        action = Action("delete", self._index(record, {}), _key_id(record.key), is_keyed=True)
+        action = Action("delete", self._index(record, {}), _key_id(record.key), is_keyed=True, is_copy=self._is_copy)
         return self._action_line(action, record, epoch), action
 
     def captured_row(self, record: SinkRecord, stamp: Stamp, *, is_partial: bool = False) -> tuple[bytes, Action]:

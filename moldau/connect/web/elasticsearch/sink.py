@@ -86,7 +86,7 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink, ReplicaSink):
         self._copied = CopiedIndices(self._indices)
         # The task's thread has its own connection, because a bulk request may be running in another thread.
         lookups = CopiedIndices(Indices(self, self._new_endpoint(), self.require_success), self._copied.states)
-        self._copies = Copies(self, lookups, self.views)
+        self._copies = Copies(sink=self, settings=self, indices=lookups)
 
     def stop(self) -> None:
         super().stop()
@@ -139,7 +139,7 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink, ReplicaSink):
         epoch = self.history_epochs.get((*record.origin, record.offset), 0) if self.history_epochs else 0
         if self._copies is not None and self._has_copies:
             if self._copies.index_for(record) is not None:
-                return self._copies.encode(record, self.with_types, epoch)
+                return self._copies.encode(record, epoch)
             (record,) = self._placeholders.filtered([record])
         if record.headers and CARRIER in record.headers:
             return None
@@ -159,7 +159,10 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink, ReplicaSink):
 
     def send(self, items: Sequence[Item]) -> HttpResponse:
         for item in items:
-            (self._indices if item.route.stamp is None else self._copied).prepare(item.route)
+            if not item.route.is_copy:
+                self._indices.prepare(item.route)
+        if self._copies is not None:
+            self._copied.prepare(item.route for item in items if item.route.is_copy)
         body = b"\n".join([item.payload for item in items]) + b"\n"
         response = self.endpoint.request("POST", "/_bulk", body, "application/x-ndjson")
         error = request_error(response)
