@@ -330,8 +330,9 @@ NEW_DEFAULTS = (
         key="moldau.declarations",
         old="ignore",
         new="apply",
-        why="A new SQL sink copies captured tables and views without further settings, and a history has truncates.",
-        existing="An existing SQL sink keeps its modes. Files, HTTP targets and appending indices get truncate events. "
+        why="A new SQL sink or search index copies captured tables and views by default. A history has truncates.",
+        existing="An existing SQL sink keeps its modes, and an index with documents keeps their form. Files, S3's "
+        "JSON and Avro, HTTP targets and appending indices get truncate events. "
         "Stored change events omit an unchanged large value instead of having its placeholder.",
     ),
     NewDefault(
