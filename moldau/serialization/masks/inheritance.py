@@ -57,7 +57,7 @@ class _GrowingMask:
             self.value |= dict.fromkeys(filter(None, map(self._without_released, source.value)))
         elif part == HEADERS:
             self.headers = {**dict(source.headers), **self.headers}
-        elif source_part.endswith(COPIED) and not part.startswith(MARK):
+        elif source_part.endswith(COPIED) and (part == KEY or not part.startswith(MARK)):
             for inner, text in _masked_in_field(source, source_part):
                 self._hide_inside(part, inner, text)
         elif (text := next(_replacements(source, source_part), None)) is not None:
@@ -78,11 +78,17 @@ class _GrowingMask:
 
     def _hide_inside(self, part: str, inner: FieldPath, text: str) -> None:
         """Hide a path inside a copied field. The copy may lack the first steps, which may be names of types."""
+        if part == KEY:
+            # A key has no names for its parts, so only a rule for any depth can find a field inside it.
+            if inner[:1] != ("**",):
+                self._hide(KEY, text, [])
+            elif RELEASED_KEY not in self.released:
+                self.key_fields[FieldMask(fields=(inner,), text=text)] = None
+            return
         steps = tuple(part.split("."))
         is_exact = inner and len(steps) + len(inner) <= _DEPTH_MAX and len(self.value) < _RULES_MAX
-        self._hide_paths(
-            part, {steps + inner[skipped:] for skipped in range(len(inner))} if is_exact else {steps}, text
-        )
+        starts = range(1 if inner[:1] == ("**",) else len(inner))
+        self._hide_paths(part, {steps + inner[start:] for start in starts} if is_exact else {steps}, text)
 
     def _hide_paths(self, part: str, paths: set[FieldPath], text: str) -> None:
         if self.released.isdisjoint([part, part.partition(".")[0]]):

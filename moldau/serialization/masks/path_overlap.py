@@ -21,8 +21,7 @@ WILDCARDS = ("*", "**")
 def masked_inside(rule: FieldPath, field: str, *, is_nested: bool) -> frozenset[FieldPath]:
     """Return the paths that a rule masks inside a field. The empty path means the whole field.
 
-    `field` is a dotted path. Unless `is_nested` says that it may contain fields, only a rule that names it is followed
-    into it, because any text may be JSON.
+    `field` is a dotted path. `is_nested` says whether it may contain fields, as an object or as JSON text.
     """
     first, *members = field.lower().split(".")
     rests = {rest for start in _without_wrappers(rule) for rest in _after(first, start, is_nested or bool(members))}
@@ -43,7 +42,7 @@ def _after(name: str, rule: FieldPath, follows_wildcards: bool) -> list[FieldPat
     if not rule or rule[0].lower() == name:
         return [rule[1:]]
     if rule[0] in WILDCARDS and follows_wildcards:
-        return [rule if rule[0] == "**" else rule[1:]]
+        return [rule, *_after(name, rule[1:], follows_wildcards)] if rule[0] == "**" else [rule[1:]]
     return []
 
 

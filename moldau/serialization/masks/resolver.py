@@ -90,6 +90,7 @@ class MaskResolver:
         mask = self.masks([topic])[topic]
         if topic in self._user.stored.missing:  # the partition's leader may already have a topic that this broker lacks
             return _hidden(_MISSING)
+        mask = replace(mask, keeps_structures=self._follows)
         return mask.for_view() if self.own_mask(topic).value and self.is_view(topic) else mask
 
     def masks(self, topics: Collection[str]) -> dict[str, TopicMask]:

@@ -72,6 +72,7 @@ class TopicMask:
     value: Sequence[FieldMask] = ()
     headers: Mapping[str, str] = ()  # type: ignore[assignment]
     key_fields: Sequence[FieldMask] = ()
+    keeps_structures: bool = False  # whether a view's partly masked structure is JSON
 
     def __bool__(self) -> bool:
         return bool(self.key or self.value or self.headers or self.key_fields)

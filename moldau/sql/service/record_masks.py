@@ -12,6 +12,7 @@ class RuleMask:
     def __init__(self, mask: TopicMask) -> None:
         self._mask = mask
         self.masks_values = bool(mask.value)
+        self.keeps_structures = mask.keeps_structures
 
     def __call__(self, record: DecodedRecord) -> DecodedRecord:
         mask = self._mask

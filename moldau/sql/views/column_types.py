@@ -17,7 +17,10 @@ from moldau.streams.sql.values.types import LISTS, field_type, members
 
 
 def column_types(view: ViewDeclaration, mask: RecordMask | None) -> dict[str, DuckDBPyType]:
-    """Return the type of each column. A masked column is text. Raise QueryError if the declaration is invalid."""
+    """Return the type of each column. A masked column is text. Raise QueryError if the declaration is invalid.
+
+    If the mask has the attribute `keeps_structures`, a structure with masked members is JSON instead.
+    """
     try:
         if not view.columns or any(not name or "\0" in name for name in view.columns):
             raise ValueError("a column name is missing or invalid")
@@ -29,7 +32,11 @@ def column_types(view: ViewDeclaration, mask: RecordMask | None) -> dict[str, Du
         return types
     row = example_row(types)
     masked = mask(DecodedRecord(None, row, [])).value
-    return {name: types[name] if type(masked) is dict and masked.get(name) == row[name] else VARCHAR for name in row}
+    shown = masked if type(masked) is dict else {}
+    keeps_structures = getattr(mask, "keeps_structures", False)
+    for name in (name for name in row if name not in shown or shown[name] != row[name]):
+        types[name] = parsed_type("JSON") if keeps_structures and type(shown.get(name)) in (dict, list) else VARCHAR
+    return types
 
 
 @lru_cache(1024)

@@ -6,9 +6,9 @@ that the function gets. Parts are named as in `moldau.core.protocol.derivations`
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from msgspec import inspect as mi
 
@@ -36,14 +36,23 @@ from moldau.streams.dsl.values.expressions import Expr, FieldExpr, OperationExpr
 from moldau.streams.dsl.values.field_types import TYPE_MARK, FieldSchema
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.streams.editing.program_graph import ProgramGraph
-from moldau.streams.origins.value_layout import has_hooks, has_named_fields, has_plain_members, is_open, names_in_topic
+from moldau.streams.origins.value_layout import (
+    has_hooks,
+    has_named_fields,
+    has_plain_members,
+    is_map,
+    is_open,
+    names_in_topic,
+)
 
 GROUP = "group by "  # prefix for grouping fields, because a reduce's result may use the same names
 _FUNCTION = f"{MARK}function"  # marks that a result comes from a function
 _ANY_FIELD = f"{MARK}any field"  # an unlisted field of a dict, which may end up under another name
+_HAS_MEMBERS = f"{MARK}has members"  # marks that a field is declared with a type that has members
 _OF_VALUE = (_FUNCTION, VALUE)
 _OF_RECORD = (_FUNCTION, VALUE, KEY, HEADERS)
 _NESTING_FAMILIES = ("any", "other", "list", "map", "struct")
+_PICKING = (Algorithm.EXTREME, Algorithm.RANKING)
 _DISTINCT_COUNTS = (Algorithm.DISTINCT, Algorithm.HYPERLOGLOG)
 
 
@@ -55,11 +64,13 @@ class Trace:
         reads: Pairs of a topic and a part.
         hook_reads: Further pairs that the code of an input's class gets, such as its `__post_init__`.
         has_function: Whether a function with unknown effects lies on the way.
+        has_members: Whether one of the fields has a type with members, such as a list or a dict.
     """
 
     reads: set[tuple[str, str]] = field(default_factory=set)
     hook_reads: set[tuple[str, str]] = field(default_factory=set)
     has_function: bool = False
+    has_members: bool = False
 
 
 class Read(NamedTuple):
@@ -129,9 +140,12 @@ def _add_source(found: Trace, topic: str, source: SourceNode | TableSource, valu
     name = read.name
     if name == _FUNCTION or not _has(value, name):
         return
-    found.reads.update((topic, part) for part in _topic_parts(source, value, read))
+    parts = set(_topic_parts(source, value, read))
+    found.has_members |= _HAS_MEMBERS in parts
+    found.reads.update((topic, part) for part in parts - {_HAS_MEMBERS})
     if has_hooks(value) and (name == VALUE or not name.startswith(MARK)):
-        found.hook_reads.update((topic, part) for part in _topic_parts(source, value, Read(VALUE)))
+        parts = set(_topic_parts(source, value, Read(VALUE))) - {_HAS_MEMBERS}
+        found.hook_reads.update((topic, part) for part in parts)
 
 
 def _topic_parts(source: SourceNode | TableSource, value: ValueType, read: Read) -> Iterator[str]:
@@ -159,7 +173,11 @@ def _topic_parts(source: SourceNode | TableSource, value: ValueType, read: Read)
                 yield KEY
         if any(new in names for _, new, _ in source.renames):
             names += [old for old, _, _ in source.renames]
-        if (is_nested or read.inner) and has_plain_members(kind) and not has_hooks(value):
+        if is_nested:
+            yield _HAS_MEMBERS
+        is_nested |= kind.family == "str"  # any text may be JSON
+        has_known_paths = has_plain_members(kind) or (is_map(kind) and read.inner and not read.is_copy)
+        if (is_nested or read.inner) and has_known_paths and not has_hooks(value):
             yield from (".".join([known, *read.inner]) + (COPIED if read.is_copy else NESTED) for known in names)
         else:
             yield from (known + NESTED if is_nested else known for known in names)
@@ -234,9 +252,9 @@ def _key_parts(step: Step) -> Iterable[Read | str]:
     if isinstance(what, KeyNode) and isinstance(what.key, Expr):
         return _read_by(what.key)
     if isinstance(what, DirectViewNode):
-        return [what.passed[field] for field in what.key_fields]
+        return _copies(what.passed[field] for field in what.key_fields)
     if isinstance(what, FieldsKeyNode):
-        return [name for field in what.fields for name in _with_parents(field, is_copy=False)]
+        return [name for field in what.fields for name in _with_parents(field, is_copy=True)]
     grouped = what.field_origins if isinstance(what, OperatorNode) else what
     if isinstance(grouped, AggregationNode):
         return [part for name in grouped.group.kinds for part in _read_by(grouped.group.by.get(name, record_key()))]
@@ -245,23 +263,32 @@ def _key_parts(step: Step) -> Iterable[Read | str]:
     elif what.key_origin is KeyOrigin.GROUP_KEY:
         return [field for sent in step.inputs for expr in sent.by or [record_key()] for field in _read_by(expr)]
     elif what.key_origin is KeyOrigin.CONTENT:
-        return step.value.schema
+        return _copies(step.value.schema)
     else:
         keeps_key = what.key_origin is KeyOrigin.RECORD_KEY
-    return [KEY] if keeps_key else _OF_RECORD
+    return _copies([KEY]) if keeps_key else _OF_RECORD
 
 
 def _aggregated(aggregate: Aggregate | None) -> Iterable[Read | str]:
     """Return the input parts whose values an aggregate may reveal. Ranks and counts reveal none."""
     if aggregate is None or aggregate.traits.takes is Takes.PRESENCE or aggregate.traits.algorithm in _DISTINCT_COUNTS:
         return []
-    return _OF_VALUE if aggregate.of is None else _used_by(aggregate.of)
+    if aggregate.of is None:
+        return _OF_VALUE
+    picks_a_value = aggregate.traits.algorithm in _PICKING and aggregate.n is None
+    return _read_by(aggregate.of) if picks_a_value else _used_by(aggregate.of)
 
 
 def _read_by(expr: Expr) -> Iterable[Read]:
     """Return the parts from which an expression computes its value."""
-    is_field = isinstance(expr, FieldExpr) and TYPE_MARK not in expr.name
-    return [read._replace(is_copy=is_field) for read in _used_by(expr)]
+    # A declared type converts no text, and a number cannot have fields.
+    is_copy = isinstance(expr, FieldExpr) or any(member.is_result for member in _member_paths(expr))
+    return [read._replace(is_copy=is_copy) for read in _used_by(expr)]
+
+
+def _member_paths(expr: Expr) -> Sequence[Any]:
+    """Return the members that a SQL expression uses, although it takes whole columns. Other expressions have none."""
+    return getattr(getattr(expr, "function", None), "member_paths", ())
 
 
 def _used_by(expr: Expr) -> Iterator[Read]:
@@ -270,10 +297,8 @@ def _used_by(expr: Expr) -> Iterator[Read]:
         name = expr.name.rsplit(TYPE_MARK, 1)[0]
         yield from [Read(name)] if name.startswith(MARK) else _with_parents(name, is_copy=False)
     elif isinstance(expr, OperationExpr):
-        # A SQL expression takes whole columns, but knows which of their members it uses.
-        members = getattr(getattr(expr, "function", None), "member_paths", ())
         for read in (read for operand in expr.of for read in _used_by(operand)):
-            paths = [path for name, path in members if name == ".".join([read.name, *read.inner])]
+            paths = [path for name, path, _ in _member_paths(expr) if name == ".".join([read.name, *read.inner])]
             yield from (read._replace(inner=read.inner + path) for path in paths or [()])
 
 

@@ -73,7 +73,7 @@ def _of_output(graph: ProgramGraph, topic: str) -> Iterator[Derivation]:
     for sink in graph.sinks.get(topic, ()):
         step = _encoded_step(graph, sink)
         value = step.value
-        yield from _traced(graph, step, [KEY], topic, [KEY])
+        yield from _traced(graph, step, [Read(KEY, is_copy=True)], topic, [KEY])
         for row in _traced(graph, step, [HEADERS], topic, [HEADERS]):
             keeps_names = row.source_part == HEADERS and not trace(graph, step, [HEADERS]).has_function
             yield row if keeps_names else row._replace(part=ALL_HEADERS)
@@ -127,7 +127,7 @@ def _of_stored_columns(graph: ProgramGraph, changelog: str) -> Iterator[Derivati
     steps += [view.step for view in graph.plan.direct_views.values() if view.table in steps]
     for step in steps:
         for name in step.value.schema:
-            yield from _traced(graph, step, [name], changelog, names_in_topic(step.value, name))
+            yield from _of_field(graph, step, name, changelog)
 
 
 def _of_dead_letters(graph: ProgramGraph, topic: str) -> Iterator[Derivation]:

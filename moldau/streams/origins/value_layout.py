@@ -10,6 +10,7 @@ from moldau.streams.columnar.row_formats import row_format
 from moldau.streams.dsl.values.schema import FieldType, ValueType, value_type
 from moldau.streams.dsl.values.value_classes import is_model
 
+_MAP_ENTRY = ["key", "value"]
 _WHOLE_MODEL_FLAGS = ("custom_init", "default_factory_takes_data", "is_field_serializer")
 
 
@@ -71,11 +72,15 @@ def has_plain_members(kind: FieldType) -> bool:
         return kind.family != "other"
     value = value_type(kind.python)
     names = [name for name, _ in kind.fields]
-    # SQL's MAP has these two members, but a topic may have it as an object.
-    if names == ["key", "value"] or has_hooks(value) or not has_named_fields(value):
+    if names == _MAP_ENTRY or has_hooks(value) or not has_named_fields(value):
         return False
     has_own_names = all(name.isidentifier() and names_in_topic(value, name) == [name] for name in names)
     return has_own_names and all(has_plain_members(member) for _, member in kind.fields)
+
+
+def is_map(kind: FieldType) -> bool:
+    """Return whether a type is SQL's MAP. It is a list of entries, although a topic may have it as an object."""
+    return kind.family == "list" and kind.item is not None and [name for name, _ in kind.item.fields] == _MAP_ENTRY
 
 
 def leaf_paths(kind: FieldType) -> list[tuple[str, ...]]:

@@ -4,6 +4,7 @@ import msgspec
 import pydantic
 import pytest
 
+from moldau.core.protocol.derivations import field_of
 from moldau.serialization.masks.inheritance import inherited_masks
 from moldau.serialization.masks.rules import HIDDEN, apply_rules, column_rules
 from moldau.streams import App, col, count, max
@@ -62,7 +63,7 @@ def test_a_changelog_names_the_origins_of_its_columns():
     app = App("shop")
     app.stream("people", value=Person).group_by("city").aggregate("cities", contact=max("email"), n=count())
     derivations = OutputOrigins(app.plan()).derivations_of("shop-cities-changelog")
-    assert {row.part for row in derivations if row.source_part == "email"} == {"contact"}
+    assert {row.part for row in derivations if field_of(row.source_part) == "email"} == {"contact"}
 
 
 class Model(pydantic.BaseModel):

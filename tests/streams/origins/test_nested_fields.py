@@ -12,7 +12,8 @@ from moldau.streams.origins.outputs import OutputOrigins
 pytestmark = pytest.mark.filterwarnings("ignore::moldau.streams.UnboundedStateWarning")
 
 TABLE = """CREATE TABLE t (
-    u STRUCT(email TEXT, country TEXT), cards STRUCT(brand TEXT, number TEXT)[], profile JSON, tags MAP(TEXT, TEXT)
+    u STRUCT(email TEXT, country TEXT), cards STRUCT(brand TEXT, number TEXT)[], profile JSON, tags MAP(TEXT, TEXT),
+    body TEXT
 );"""
 PATHS = ["u.email", "cards.*.number", "profile.ids.ssn", "tags.value"]
 
@@ -41,7 +42,9 @@ def of_query(query):
         ("profile->>'lang'", False),
         ("profile->'ids'->>'plan'", False),
         ("profile->>'$.ids.plan'", False),
-        ("profile->>'ids'", True),
+        ("json_extract_string(profile, '$.lang')", False),
+        ("json_extract_string(profile, '$.ids.ssn')", True),
+        ("upper(profile->>'ids')", True),
         ("profile->>'$.ids.ssn'", True),
         ("profile->>'/ids/ssn'", True),
         ("(profile->>'$..ssn')::TEXT", True),
@@ -68,6 +71,51 @@ def test_a_copied_structure_hides_only_the_masked_member_under_its_new_name():
         "p": {"lang": "cs", "ids": {"ssn": HIDDEN, "plan": 1}},
         "tags": HIDDEN,
     }
+
+
+@pytest.mark.parametrize(
+    ("query", "shown"),
+    [
+        ("SELECT body AS a FROM t", '{"email":"•••","lang":"cs"}'),
+        ("SELECT max(body) AS a FROM t", '{"email":"•••","lang":"cs"}'),
+        ("SELECT body->>'doc' AS a, count(*) n FROM t GROUP BY 1", '{"email":"•••","lang":"cs"}'),
+        ("SELECT body->>'email' AS a FROM t", HIDDEN),
+        ("SELECT upper(body) AS a FROM t", HIDDEN),
+        ("SELECT u.country AS a FROM t", '{"email":"•••","lang":"cs"}'),
+    ],
+)
+def test_a_rule_for_any_depth_follows_json_in_text_and_spares_other_text(query, shown):
+    derivations = of_query(query)
+    assert masked(derivations, {"a": '{"email": "x", "lang": "cs"}'}, ["**.email"]) == {"a": shown}
+    assert masked(derivations, {"a": "cz"}, ["**.email"]) == {"a": HIDDEN if shown == HIDDEN else "cz"}
+
+
+def test_a_rule_for_any_depth_follows_json_in_a_key():
+    rules = MaskingRules([_rule("a rule", {"topics": ["t"], "value": ["**.email"]})])
+    derivations = of_query("SELECT body, count(*) n FROM t GROUP BY 1")
+    mask = inherited_masks(derivations, ["v"], rules.of, rules.released)["v"]
+    assert apply_rules(mask.key_rules(has_fields=True), {}, {"email": "x"}) == {"email": HIDDEN}
+    assert not mask.key_rules(has_fields=False)
+
+
+def test_a_function_of_a_text_is_hidden_by_a_rule_for_any_depth():
+    app = App("shop")
+    app.stream("t", value=Person).map(lambda person: person, value=Person).to("v")
+    derivations = OutputOrigins(app.plan()).derivations_of("v")
+    assert masked(derivations, {"country": "x"}, ["**.iban"]) == {"country": HIDDEN}
+
+
+def test_a_selected_or_unnested_structure_keeps_its_other_members():
+    assert masked(of_query("SELECT cards[1] AS a FROM t"), {"a": {"brand": "b", "number": "x"}}) == {
+        "a": {"brand": "b", "number": HIDDEN}
+    }
+    derivations = of_query("SELECT c.brand a, c.number b FROM (SELECT unnest(cards) AS c FROM t)")
+    assert masked(derivations, {"a": "b", "b": "x"}) == {"a": "b", "b": HIDDEN}
+
+
+@pytest.mark.parametrize(("key", "shown"), [("phone", HIDDEN), ("tier", "x")])
+def test_a_maps_value_is_hidden_by_the_rule_for_its_key(key, shown):
+    assert masked(of_query(f"SELECT tags['{key}'] AS a FROM t"), {"a": "x"}, ["tags.phone"]) == {"a": shown}
 
 
 def test_a_structure_that_is_built_anew_is_hidden_in_every_member():

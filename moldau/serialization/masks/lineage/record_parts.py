@@ -58,11 +58,17 @@ def _hides(rules: Sequence[FieldMask], path: FieldPath, synonyms: Mapping[str, f
     """Return whether the rules hide a field, by applying them to a record that has only this field."""
     if not path:
         return any(rule.whole for rule in rules)
-    marker = object()
-    record = marker
-    for name in reversed(path):
-        record = {name: record}
-    masked = apply_rules(rules, synonyms, record)
-    for name in path:
-        masked = masked.get(name) if isinstance(masked, dict) else None
-    return masked is not marker
+    # A path does not say where the lists are, so try one at each level.
+    return any(_hides_with_list(rules, path, depth, synonyms) for depth in range(len(path)))
+
+
+def _hides_with_list(
+    rules: Sequence[FieldMask], path: FieldPath, depth: int, synonyms: Mapping[str, frozenset[str]]
+) -> bool:
+    """Return whether the rules hide a field in a record that has a list after `depth` steps, or none if that is 0."""
+    marker = "\0marker"
+    record: object = marker
+    for index, name in reversed(list(enumerate(path))):
+        record = [record] if name == "*" and index else {name: record}
+        record = [record] if index == depth > 0 else record
+    return repr(marker) not in repr(apply_rules(rules, synonyms, record))

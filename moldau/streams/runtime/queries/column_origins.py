@@ -32,4 +32,4 @@ def _column_origin(graph: ProgramGraph, table: Step, field: str) -> ColumnOrigin
     if found.has_function or any(part.startswith(MARK) for part in parts - {KEY, OTHER_FIELDS}):
         return ColumnOrigin(is_unknown=True)
     fields = sorted({field_of(part) for part in parts if not part.startswith(MARK)})
-    return ColumnOrigin(fields, is_nested=any(field_of(part) != part for part in parts), has_key=KEY in parts)
+    return ColumnOrigin(fields, is_nested=found.has_members, has_key=KEY in parts)

@@ -45,3 +45,10 @@ def test_a_rule_for_the_key_column_hides_a_key_whose_fields_are_known():
 def test_a_whole_value_and_all_headers_stand_for_their_parts():
     mask = TopicMask(value=[*WHOLE, *fields("email")], headers={"to": "", ANY_HEADER: ""})
     assert list(map(str, hidden_parts(mask))) == ["whole value", "all headers"]
+
+
+@pytest.mark.parametrize(("rule", "asked"), [("cards.*.number", "cards.number"), ("cards.number", "cards.*.number")])
+def test_a_path_may_omit_or_name_the_items_of_a_list(rule, asked):
+    mask = TopicMask(value=[FieldMask(fields=(tuple(rule.split(".")),))])
+    assert RecordPart(PartKind.COLUMN, tuple(asked.split("."))).is_hidden_by(mask)
+    assert not RecordPart(PartKind.COLUMN, ("cards", "brand")).is_hidden_by(mask)
