@@ -1,4 +1,4 @@
-"""Defines what a SQL program publishes about each of its materialized views. The stored form is JSON."""
+"""Defines what a stream program publishes about each of its materialized views. The stored form is JSON."""
 
 from __future__ import annotations
 

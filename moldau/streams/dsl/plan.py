@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from zlib import crc32
 
-from moldau.client.views.declaration import ViewDeclaration
 from moldau.streams.dsl.async_steps import Lifespan
 from moldau.streams.dsl.column_layout import UNEDITED, ColumnLayout
 from moldau.streams.dsl.direct_views import DirectView, ViewForms
@@ -33,6 +32,7 @@ from moldau.streams.dsl.topology import (
 )
 from moldau.streams.dsl.values.rounding import DecimalRounding
 from moldau.streams.dsl.values.schema import ValueType
+from moldau.streams.dsl.view_outputs import declared_views
 from moldau.streams.dsl.windowing import check_early_results
 
 REORDER_ADVICE = (
@@ -136,7 +136,6 @@ class ExecutionPlan:
         self.app = app
         self.lifespans: Sequence[Lifespan] = ()
         self.sql_stages: set[str] = set()  # names of the stages that SQL queries added
-        self.views: Sequence[ViewDeclaration] = ()  # the materialized views, without their program and topic ids
         self.sql_views: Mapping[str, str] = {}  # by stage name: the view or query to which it belongs
         self.time_rules = TimeRules()
         self.sql_texts: dict[str, list[str]] = {}  # by stage name: the `Translation.texts` of its SQL query
@@ -173,6 +172,7 @@ class ExecutionPlan:
         for root in roots:
             self.sources.setdefault(self.stream_of(root).topic, []).append(root)
         self._add_stages()
+        self.views = declared_views(self.steps)  # They lack their program and topic ids. SQL adds its own views.
 
     def use_stored_names(self, names: Mapping[str, str]) -> None:
         """Make renamed steps keep their internal topics. `names` maps current names to stored names."""

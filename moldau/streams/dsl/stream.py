@@ -66,6 +66,7 @@ from moldau.streams.dsl.values.expression_types import inferred
 from moldau.streams.dsl.values.expressions import Expr, as_expr, lit
 from moldau.streams.dsl.values.schema import FieldType, ValueType, column_name, type_of, value_type
 from moldau.streams.dsl.values.value_classes import is_array_type
+from moldau.streams.dsl.view_outputs import as_view
 from moldau.streams.dsl.windowing import late_step, split_options, window_step, with_options
 from moldau.streams.dsl.windows import ON_CLOSE, ON_RECORD, Tumbling, Window, early_interval, milliseconds, timed
 from moldau.worker.user_code import require_sync
@@ -939,6 +940,7 @@ class Stream:
         create: bool = False,
         partitions: int | None = None,
         retention: timedelta | None = None,
+        view: bool = False,
     ) -> None:
         """Write the records to a topic.
 
@@ -968,6 +970,9 @@ class Stream:
                 the inputs.
             retention: The retention of a topic that is created for a stream, measured from each record's event time.
                 The default is no limit, because results with old event times would otherwise be deleted at once.
+            view: Whether to declare the table's key and column types, as a SQL view does. Sinks and queries then use
+                them. This implies `create`, and needs the default formats. The table must be the result of `aggregate`
+                after `group_by` or `group_all`, without windows. Only `filter` may follow it.
 
         Raises:
             ValueError: A topic name or the format is not valid, or the arguments cannot be combined.
@@ -983,8 +988,10 @@ class Stream:
             >>> len(driver.read("orders-ann")), len(driver.read("orders-bob"))
             (2, 1)
         """
-        new_topic = created_topic(self._step, partitions, retention, create=create, tombstones=tombstones)
+        new_topic = created_topic(self._step, partitions, retention, create=create or view, tombstones=tombstones)
         options = SinkNode("", format, tombstones, key_format, key_type, new_topic=new_topic)
+        if view:
+            options = as_view(self._step, topic, options)
         add_sink(self._step, topic, topics, options, self._register)
 
     def _async(self, kind: StepKind, function: Callable[[Any], Any], value: ValueType, options: AsyncOptions) -> Stream:

@@ -15,6 +15,7 @@ from functools import cached_property
 from itertools import count
 from typing import Any, ClassVar, NamedTuple
 
+from moldau.client.views.declaration import ViewDeclaration
 from moldau.serialization.changes.renames import DeclaredRename
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.operator_traits import (
@@ -318,13 +319,15 @@ class StatelessNode:
 class NewTopic(NamedTuple):
     """The settings of an output topic that the program creates.
 
-    `has_row_keys` means that a record may replace earlier records with the same key.
+    `has_row_keys` means that a record may replace earlier records with the same key. `view` is the declaration of an
+    output that has `view=True`.
     """
 
     partitions: int | None
     is_compacted: bool
     has_row_keys: bool
     retention_ms: int = -1
+    view: ViewDeclaration | None = None
 
 
 @dataclass(frozen=True, eq=False)

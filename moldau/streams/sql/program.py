@@ -147,7 +147,7 @@ class SqlProgram:
         """Add the SQL-specific settings to a plan. Raise SqlError if the plan conflicts with a view's topic."""
         self._topics.check_plan(plan)
         plan.ordered_outputs = self._topics.appended
-        plan.views = self._views
+        plan.views += self._views
         plan.unpinned_columns = self._pinned.unsaved
         plan.sql_texts = self._texts
         plan.sql_views = self._step_views

@@ -7,10 +7,11 @@ from datetime import UTC, date, datetime, time
 from decimal import Decimal
 from uuid import UUID, uuid4
 
+import msgspec
 import pytest
 
 from moldau.client.config import Connection
-from moldau.streams import App
+from moldau.streams import App, collect, count, last
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.testing import ThreadedBroker
 from moldau.worker.shutdown import ShutdownFlag
@@ -60,6 +61,11 @@ VIEWS = [
 UPSERT = {"insert.mode": "upsert", "pk.mode": "record_key", "delete.enabled": "true"}
 
 
+class Sale(msgspec.Struct):
+    sold: datetime
+    price: Decimal
+
+
 @pytest.fixture(scope="module")
 def registry():
     with closing(Api(MemoryTopic())) as api:
@@ -73,6 +79,8 @@ def copy(tmp_path_factory, registry):
     app = App("shop")
     app.sql("CREATE TABLE sales (sold TIMESTAMP, price DECIMAL(9, 2), note TEXT); CREATE TABLE bids (id INT, lot INT)")
     app.sql(";".join(f"CREATE MATERIALIZED VIEW {view}" for view in VIEWS))
+    by_price = app.stream("sales", value=Sale).group_by("price")
+    by_price.aggregate("prices", n=count(), at=last("sold"), seen=collect("price")).to("prices", view=True)
     with ThreadedBroker() as broker:
         Topics(broker.bootstrap_servers).new([{"sold": str(MOMENT), "price": 1.1}], name="sales")
         Topics(broker.bootstrap_servers).new([{"removed": 1}], name="edited")
@@ -114,6 +122,13 @@ def test_views_need_no_settings_with_the_new_defaults(copy, target):
     target.sql("INSERT INTO unsold SELECT * FROM daily")
     with pytest.raises(Exception, match=r"(?i)unique|duplicate"):
         target.sql("INSERT INTO unsold SELECT * FROM daily")
+
+
+def test_a_python_view_needs_no_settings_with_the_new_defaults(copy, postgresql):
+    for _ in range(2):  # The second sink replaces the row.
+        assert copy(postgresql, "prices", {"defaults": "0.7"}) is None
+    moment = MOMENT.replace(tzinfo=UTC)
+    assert postgresql.sql("SELECT * FROM prices") == [(Decimal("1.1"), 1, moment, ["1.1"])]
 
 
 def test_a_table_with_inferred_columns_keeps_its_keys(copy, sqlite):
