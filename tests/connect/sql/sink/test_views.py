@@ -135,7 +135,7 @@ def test_a_table_with_inferred_columns_keeps_its_keys(copy, sqlite):
     sqlite.sql("CREATE TABLE times (sold text, price text, n bigint, PRIMARY KEY (sold, price))")
     sqlite.sql("INSERT INTO times VALUES ('2026-03-01T10:00:00Z', '1.1', 0)")
     sqlite.sql("CREATE TABLE daily (day text PRIMARY KEY, total double)")
-    assert copy(sqlite, "daily,times", UPSERT) is None
+    assert copy(sqlite, "daily,times", UPSERT | {"auto.evolve": "false"}) is None
     assert sqlite.sql("SELECT * FROM daily, times") == [(str(DAY), 1.1, "2026-03-01T10:00:00Z", "1.1", 1)]
 
 
