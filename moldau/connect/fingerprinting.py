@@ -76,9 +76,6 @@ class FingerprintingSink(ReplicaSink, ABC):
         del earliest
         raise ConfigError("only a SQL sink can rebuild its target; omit --rebuild")
 
-    def check_target(self) -> None:
-        """Raise an error if the target has lost what this task wrote. The worker calls it after each commit."""
-
     def note_new_target(self, topics: Sequence[str]) -> None:
         """Take note that the target has no offsets for this task. The sink's group has offsets for `topics`."""
 

@@ -53,3 +53,6 @@ class ReplicaSink(SinkConnector, ABC):
         The worker calls it even while no records arrive.
         """
         return ""
+
+    def check_target(self) -> None:
+        """Raise an error if the target has lost what this task wrote. The worker calls it after each commit."""

@@ -193,7 +193,7 @@ class IcebergSettings(Connector):
     @property
     def creates_unasked(self) -> bool:
         """Whether a missing table is created although `iceberg.tables.auto-create-enabled` is not set."""
-        has_place = self.warehouse is not None or not self._has_sql_catalog
+        has_place = self.warehouse is not None or not self.has_sql_catalog
         return self.stable_columns and not self._has_chosen_creation and has_place
 
     def adds_columns(self, properties: Mapping[str, str]) -> bool:

@@ -58,8 +58,8 @@ class _GrowingMask:
         elif part == HEADERS:
             self.headers = {**dict(source.headers), **self.headers}
         elif source_part.endswith(COPIED) and (part == KEY or not part.startswith(MARK)):
-            for inner, text in _masked_in_field(source, source_part):
-                self._hide_inside(part, inner, text)
+            for inner, replacement in _masked_in_field(source, source_part):
+                self._hide_inside(part, inner, replacement)
         elif (text := next(_replacements(source, source_part), None)) is not None:
             self._hide(part, text, _wrappers(source, source_part) if row.source == row.topic else [])
         if part == source_part == KEY and RELEASED_KEY not in self.released:
