@@ -8,6 +8,8 @@ Their values get the declared types. In a *history*, they also get the fields fr
     moldau_snapshot       the time of the captured table's latest snapshot or truncate, or just before the event
     moldau_snapshot_done  whether that snapshot is complete, so that rows with an earlier time are gone
     moldau_unchanged      true for each large value that an update did not send; the value itself is null
+
+A column keeps its first type. If a captured field gets another type, its values go to the column `NAME__TYPE`.
 """
 
 from __future__ import annotations
@@ -15,12 +17,13 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Collection, Container, Hashable, Mapping, Sequence
+from datetime import date
 from itertools import filterfalse
 from typing import Any, Protocol
 
 from msgspec import structs
 
-from moldau.connect.columnar.lake_types import LakeType, Path, Unfit, lake_type, view_schema
+from moldau.connect.columnar.lake_types import LakeType, Path, Unfit, lake_type, type_label, view_schema
 from moldau.connect.columnar.records import ColumnarSink, ColumnRecords
 from moldau.connect.columnar.values import UNFIT, plain_json, unfit_json
 from moldau.connect.connector import BadRecords
@@ -37,6 +40,7 @@ from moldau.connect.runtime.sink.declarations import (
     unavailable_fields,
 )
 from moldau.connect.runtime.sink.restored_types import needs_restoring
+from moldau.connect.source_texts import find_texts, header_form
 from moldau.connect.transforms.chain import Chain
 from moldau.connect.transforms.data import parsed
 from moldau.connect.transforms.debezium.new_record_state import ExtractNewRecordState
@@ -58,7 +62,9 @@ OFFSET = "moldau_offset"
 ROW_PARTS = ("before", "after", "moldau_unchanged")  # the fields of a change event that have a field for each column
 WHOLE_FIELDS = frozenset({OFFSET, "moldau_snapshot", REVISION_FIELD})  # They are integers even without a schema.
 
-_UNCHANGED = ROW_PARTS[-1]
+UNCHANGED = ROW_PARTS[-1]
+
+_AFTER = ("after",)
 _TEXT = Schema("string", True)
 _LONG = Schema("int64", True)
 _BOOLEAN = Schema("boolean", True)
@@ -74,10 +80,10 @@ _LARGE_TYPES = ("string", "bytes", "array", "map")
 _NO_FIELDS = Schema("struct")
 _TRUNCATE = Schema("struct", fields={"op": _TEXT, "ts_ms": _LONG, "source": Schema("struct", fields={"ts_ms": _LONG})})
 _PLACEHOLDER = (
-    "it has a placeholder instead of the large value of {!r:.200}, which the update did not change. Keep the change "
-    "event's envelope, or give the source table REPLICA IDENTITY FULL, skip such records with errors.tolerance=all, "
-    f"and run {snapshot_command()}"
+    "The copy of {} has placeholders for large values of {!r:.200} that an update did not change. Make that column "
+    f"optional and let the sink add the column {UNCHANGED}, or give the source table REPLICA IDENTITY FULL."
 )
+_RETYPED = "the column %.200r of %s keeps its first type, %s, so values of its other type are in the column %.200r"
 _LOST_VALUE = (
     "The history of {} lacks a large value of a row whose key changed. Give the source table REPLICA IDENTITY FULL, "
     f"and run {snapshot_command()}."
@@ -96,6 +102,15 @@ class LakeTarget(Protocol):
     def takes(self, path: Path, schema: Schema) -> bool:
         """Return whether the column at this path takes values of this type."""
 
+    def owns_columns(self, topic: str) -> bool:
+        """Return whether a topic's columns were all chosen by these rules, and more can be added."""
+
+    def first_types(self, topic: str, row: Path, labels: Mapping[str, str]) -> Mapping[str, str]:
+        """Return the `type_label` of these columns of the struct `row`. New columns get the given labels."""
+
+    def takes_unchanged(self, row: Path, names: Collection[str]) -> bool:
+        """Return whether these fields of the struct `row` can be null, and be listed in `moldau_unchanged`."""
+
     def names(self, record: SinkRecord, renames: Sequence[DeclaredRename]) -> Names:
         """Return the fields of a change event whose columns have other names. `renames` is from its header."""
 
@@ -113,6 +128,11 @@ class LakeRecords:
         self._skips_tombstones = skips_tombstones
         self._latest_schemas: dict[str, Schema] = {}  # the schema of each topic's latest row
         self._view_schemas: dict[str, tuple[SinkView, Schema | None]] = {}
+        # Topics keep these columns once they have needed them, because each change of the schema starts a new file.
+        self._had_unchanged: set[str] = set()
+        self._had_unfit: set[str] = set()
+        self._retyped_columns: set[tuple[str, str]] = set()  # the topics and columns that were reported
+        self._retyped = SchemaCache(self._retyped_names)
         self._types = SchemaCache(self._type)
         self._with_unfit = SchemaCache(lambda schema: structs.replace(schema, fields={**schema.fields, UNFIT: _TEXT}))
 
@@ -167,20 +187,79 @@ class LakeRecords:
         unchanged = unavailable_fields(record)
         if is_table_change(record.value):
             return self._change(record, declared, unchanged)
-        if unchanged:
-            raise ValueError(_PLACEHOLDER.format(unchanged[0]))
-        return self._typed(record, record.value, record.value_schema)
+        return self._flat_row(record, unchanged) if isinstance(record.value, dict) else record
+
+    def _flat_row(self, record: SinkRecord, unchanged: Collection[str]) -> SinkRecord:
+        """Return a captured row that has no envelope, without placeholders."""
+        value = record.value
+        names = self._column_names(record, (), ())
+        if unchanged and self._takes_unchanged(record, (), unchanged):
+            value = value | dict.fromkeys(unchanged) | {UNCHANGED: _renamed(dict.fromkeys(unchanged, True), names)}
+        elif record.origin.topic in self._had_unchanged:
+            value = value | {UNCHANGED: None}
+        value = _renamed(value, names) if names else value
+        return self._typed(record, value, record.value_schema, names, self._texts(record, (), names))
+
+    def _takes_unchanged(self, record: SinkRecord, row: Path, unchanged: Collection[str]) -> bool:
+        """Return whether these placeholders can become null. If not, they stay, so that they do not stop the sink."""
+        topic = record.origin.topic
+        if self._target.takes_unchanged(row, unchanged):
+            self._had_unchanged.add(topic)
+            return True
+        self._report(_PLACEHOLDER.format(topic, min(unchanged)))
+        return False
+
+    def _report(self, problem: str) -> None:
+        if not self.problem:
+            self.problem = problem
+            logger.warning("%s", problem)
+
+    def _column_names(self, record: SinkRecord, row: Path, names: Names) -> Names:
+        """Return `names`, extended by the fields whose types differ from those of their columns."""
+        topic = record.origin.topic
+        if record.value_schema is None:
+            return names
+        return self._retyped.get(record.value_schema, topic, row, names, self._target.version(topic))
+
+    def _retyped_names(self, schema: Schema, topic: str, row: Path, names: Names, _version: Hashable) -> Names:
+        if not self._target.owns_columns(topic):
+            return names
+        fields = (schema.fields.get(row[0], _NO_FIELDS) if row else schema).fields
+        columns = {name: name for name in fields} | dict(names)
+        labels = {columns[name]: type_label(field) for name, field in fields.items()}
+        first = self._target.first_types(topic, row, labels)
+        for name in fields:
+            column = columns[name]
+            if first[column] != labels[column]:
+                columns[name] = f"{column}__{labels[column]}"
+                if (topic, columns[name]) not in self._retyped_columns:
+                    self._retyped_columns.add((topic, columns[name]))
+                    logger.warning(_RETYPED, column, topic, first[column], columns[name])
+        return tuple((name, column) for name, column in columns.items() if name != column)
+
+    def _texts(self, record: SinkRecord, row: Path, names: Names) -> dict[Path, str]:
+        """Return the database's text for each value of a row that is only a substitute, by the path of its column."""
+        if not (texts := find_texts(record.headers)) or not self._target.owns_columns(record.origin.topic):
+            return {}
+        values = (record.value.get(row[0]) if row else record.value) or {}
+        columns = dict(names)
+        return {
+            (*row, columns.get(name, name)): text
+            for name, (substitute, text) in texts.items()
+            if name in values and header_form(values[name]) == substitute  # A transform may have changed the value.
+        }
 
     def _change(self, record: SinkRecord, declared: Declaration, unchanged: Collection[str]) -> SinkRecord:
         """Return a change event without placeholders, and with the fields and column names of its history."""
         topic = record.origin.topic
         value = record.value.copy()
-        if unchanged and value.get("after"):
+        if unchanged and value.get("after") and self._takes_unchanged(record, _AFTER, unchanged):
             value["after"] = value["after"] | dict.fromkeys(unchanged)
-            value[_UNCHANGED] = dict.fromkeys(unchanged, True)
-            if value["op"] != "u" and not self.problem:
-                self.problem = _LOST_VALUE.format(topic)
-                logger.warning("%s", self.problem)
+            value[UNCHANGED] = dict.fromkeys(unchanged, True)
+            if value["op"] != "u":
+                self._report(_LOST_VALUE.format(topic))
+        elif topic in self._had_unchanged:
+            value[UNCHANGED] = None
         if not self.keeps_history(topic):
             return self._typed(record, value, record.value_schema)
         if record.value_schema is not None:
@@ -189,11 +268,11 @@ class LakeRecords:
         row = changed_row(record) or {}
         has_key = declared.key and row.keys() >= set(declared.key)
         key = plain_json([row[name] for name in declared.key]).decode() if has_key else None
-        value.setdefault(_UNCHANGED, None)
+        value.setdefault(UNCHANGED, None)
         value |= _history_fields(record, key, is_deleted=value["op"] in ("d", "t")) | _snapshot_fields(record)
-        if names := self._target.names(record, declared.renames):
+        if names := self._column_names(record, _AFTER, self._target.names(record, declared.renames)):
             value |= {part: _renamed(value[part], names) for part in ROW_PARTS if value.get(part)}
-        return self._typed(record, value, record.value_schema, names)
+        return self._typed(record, value, record.value_schema, names, self._texts(record, _AFTER, names))
 
     def _truncate(self, record: SinkRecord, declared: Declaration) -> SinkRecord:
         """Return a truncate event for a record that only says that its table is empty."""
@@ -202,7 +281,9 @@ class LakeRecords:
         value |= _history_fields(record, None, is_deleted=True) | _snapshot_fields(record)
         if schema is None:
             return self._typed(record, value, _TRUNCATE)
-        return self._typed(record, value | {_UNCHANGED: None}, schema, self._target.names(record, declared.renames))
+        names = self._target.names(record, declared.renames)
+        names = self._column_names(structs.replace(record, value_schema=schema), _AFTER, names)
+        return self._typed(record, value | {UNCHANGED: None}, schema, names)
 
     def _view_row(self, record: SinkRecord, view: SinkView) -> SinkRecord:
         """Return a view's row with its declared types. In a history, a tombstone becomes a row too."""
@@ -222,35 +303,45 @@ class LakeRecords:
             value = (value or {}) | _history_fields(record, key, is_deleted=is_deleted)
         return self._typed(record, value, schema)
 
-    def _typed(self, record: SinkRecord, value: Any, schema: Schema | None, names: Names = ()) -> SinkRecord:
+    def _typed(
+        self, record: SinkRecord, value: Any, schema: Schema | None, names: Names = (), texts: Mapping[Path, str] = {}
+    ) -> SinkRecord:
         """Return the record with `value`, converted to the lake's types. `schema` lacks the added fields."""
-        version = self._target.version(record.origin.topic)
+        topic = record.origin.topic
+        version = self._target.version(topic)
         if schema is None or schema.type != "struct" or not isinstance(value, dict):
             return structs.replace(record, value=value)
-        if version is None and _UNCHANGED not in value:
+        if version is None and UNCHANGED not in value:
             return structs.replace(record, value=value)
         added = tuple(filterfalse(schema.fields.__contains__, value))
         schema, convert = self._types.get(schema, added, names, version)
         unfit: Unfit = {}
         value = convert(value, unfit) if convert else value
+        for path, text in texts.items():
+            if ".".join(path) not in unfit:
+                unfit[".".join(path)] = text
+                value = _without_date(value, path)
         if unfit:
+            self._had_unfit.add(topic)
             if not self._counts["unfit_values"]:
                 logger.warning("a column cannot hold the value of %.200r, so it is in %s", min(unfit), UNFIT)
             self._counts["unfit_values"] += len(unfit)
-            value[UNFIT] = unfit_json(unfit).decode()
+        if topic in self._had_unfit:
+            value = value | {UNFIT: unfit_json(unfit).decode() if unfit else None}
             schema = self._with_unfit.get(schema)
         return structs.replace(record, value=value, value_schema=schema)
 
     def _type(self, schema: Schema, added: Sequence[str], names: Names, version: Hashable | None) -> LakeType:
         """Return the lake's type for records with this schema and these further fields."""
-        fields = {**schema.fields, **{name: _ADDED[name] for name in added if name in _ADDED}}
-        if _UNCHANGED in added and "after" in fields:
-            row = fields["after"].fields
+        is_flat = "op" not in schema.fields or schema.fields.get("after", _TEXT).type != "struct"
+        row = _renamed((schema if is_flat else schema.fields["after"]).fields, names)
+        fields = {**(row if is_flat else schema.fields), **{name: _ADDED[name] for name in added if name in _ADDED}}
+        for part in fields.keys() & ROW_PARTS if names and not is_flat else ():
+            fields[part] = structs.replace(fields[part], fields=_renamed(fields[part].fields, names))
+        if UNCHANGED in added:
             large = [name for name, field in row.items() if field.type in _LARGE_TYPES]
             # A struct needs a field, and queries need the struct.
-            fields[_UNCHANGED] = Schema("struct", fields=dict.fromkeys(large or list(row)[:1], _BOOLEAN))
-        for part in fields.keys() & ROW_PARTS if names else ():
-            fields[part] = structs.replace(fields[part], fields=_renamed(fields[part].fields, names))
+            fields[UNCHANGED] = Schema("struct", fields=dict.fromkeys(large or list(row)[:1], _BOOLEAN))
         complete = structs.replace(schema, fields=fields)
         return LakeType(_optional(complete)) if version is None else lake_type(complete, self._target.takes)
 
@@ -314,6 +405,14 @@ def _snapshot_fields(record: SinkRecord) -> dict[str, Any]:
 def _renamed(row: Mapping[str, Any], names: Names) -> dict[str, Any]:
     columns = dict(names)
     return {columns.get(name, name): value for name, value in row.items()}
+
+
+def _without_date(value: dict[str, Any], path: Path) -> dict[str, Any]:
+    """Replace the date at this path by null, because a substitute such as 1970-01-01 looks like a real date."""
+    name, *rest = path
+    if rest:
+        return value | {name: _without_date(value[name], tuple(rest))}
+    return value | {name: None} if isinstance(value[name], date) else value
 
 
 def _optional(schema: Schema) -> Schema:

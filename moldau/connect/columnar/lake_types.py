@@ -37,6 +37,8 @@ Convert = Callable[[Any, Unfit], Any]
 Takes = Callable[[Path, Schema], bool]
 
 LOCAL_TIMESTAMP = "moldau.connect.LocalTimestamp"  # the schema name of a timestamp without a zone
+# The end of the name of a column that holds a field's values of a later type. See `type_label`.
+TYPE_SUFFIX = re.compile(r"__(long|double|decimal\d+|text|boolean|bytes|date|time|timestamp(tz)?|struct|map)(_list)*")
 
 _DIGITS_MAX = 38
 _EXACT = Context(prec=_DIGITS_MAX, traps=[Inexact, InvalidOperation])
@@ -122,6 +124,18 @@ def lake_type(schema: Schema, takes: Takes, path: Path = ()) -> LakeType:
     if convert is None:
         return LakeType(target)
     return LakeType(target, lambda value, _unfit: convert(value)) if takes(path, target) else LakeType(kept)
+
+
+def type_label(schema: Schema) -> str:
+    """Return a word for the column type of a declared type. Types that share a column have the same word."""
+    if schema.type == "array" and schema.items is not None:
+        return f"{type_label(schema.items)}_list"
+    column, _ = _scalar(schema)
+    if column.type == "decimal":
+        return "text" if column.scale is None else f"decimal{column.scale}"
+    if column.type == "timestamp":
+        return "timestamp" if column.name == LOCAL_TIMESTAMP else "timestamptz"
+    return {"int64": "long", "string": "text"}.get(column.type, column.type)
 
 
 def _scalar(schema: Schema) -> tuple[Schema, Callable[[Any], Any] | None]:

@@ -21,6 +21,7 @@ from pyiceberg.table import Table
 from pyiceberg.types import StructType
 
 from moldau.connect.columnar.lake_records import ROW_PARTS, Names
+from moldau.connect.columnar.lake_types import TYPE_SUFFIX
 from moldau.connect.records import SinkRecord
 from moldau.connect.runtime.sink.declarations import DeclaredRename
 from moldau.core.base.errors import ConfigError
@@ -85,8 +86,10 @@ def follow(table: Table, step: Step) -> None:
         with transaction.update_schema() as update:
             for part, kind in parts.items():
                 names = [field.name for field in kind.fields] if isinstance(kind, StructType) else []
-                if step.old in names and step.column not in names:
-                    update.rename_column((part, step.old), step.column)
+                suffixes = [name.removeprefix(step.old) for name in names if name.startswith(step.old)]
+                for suffix in suffixes:  # The columns for a field's later types are renamed with it.
+                    if (not suffix or TYPE_SUFFIX.fullmatch(suffix)) and step.column + suffix not in names:
+                        update.rename_column((part, step.old + suffix), step.column + suffix)
         transaction.set_properties(as_properties([step]))
 
 

@@ -12,6 +12,7 @@ from typing import NamedTuple
 import pyarrow as pa
 from msgspec.structs import replace
 
+from moldau.connect.batching import TargetUnavailable
 from moldau.connect.columnar.lake_records import CaptureWarning, LakeRecords
 from moldau.connect.columnar.records import ColumnRecords
 from moldau.connect.connector import BadRecords
@@ -149,6 +150,8 @@ class TableWriter:
         try:
             self._add_rows(list(prepared.values()), has_corrections=has_corrections)
         except BadRecords as bad:
+            if self._target.has_outdated_plan():
+                raise TargetUnavailable(f"another task has added a column to table {self._name}", 0) from None
             indexes = list(prepared)
             raise BadRecords({indexes[index]: why for index, why in bad.reasons.items()}) from None
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Hashable, Iterable, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
@@ -89,10 +89,23 @@ class StableColumns:
         return topic in self.topics
 
     def version(self, topic: str) -> Hashable | None:
-        return 0 if topic in self.topics else None
+        return topic if topic in self.topics else None
 
     def takes(self, path: Path, schema: Schema) -> bool:
         del path, schema
+        return True
+
+    def owns_columns(self, topic: str) -> bool:
+        return topic in self.topics
+
+    def first_types(self, topic: str, row: Path, labels: Mapping[str, str]) -> Mapping[str, str]:
+        # A field that gives a file its path must keep its name.
+        in_paths = {*self._settings.partition_fields, self._settings.timestamp_field}
+        kept = {name: label for name, label in labels.items() if ".".join((*row, name)) in in_paths}
+        return {**self.topics[topic].first_types(labels), **kept}
+
+    def takes_unchanged(self, row: Path, names: Collection[str]) -> bool:
+        del row, names
         return True
 
     def names(self, record: SinkRecord, renames: Sequence[DeclaredRename]) -> Names:

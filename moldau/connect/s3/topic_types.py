@@ -6,11 +6,13 @@ The types are stored beside the topic's commit records, in the object `types`:
 
 A type is stored before the first file that has it, and never changes. `types` is null for a topic that already had
 files when the object was created. Such files keep the types that their own values suggest.
+
+For a captured table, `"declared": {"id": "long", "price": "decimal2"}` has the first type of each of its columns.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -33,9 +35,10 @@ _LONG = ColumnType("long")
 _HOLDS = {"double": ("int",), "long": ("int",), "digits": ("int", "long", "double"), "string": ("digits",)}
 
 
-class _Stored(msgspec.Struct):
+class _Stored(msgspec.Struct, omit_defaults=True):
     version: int
     types: dict[str, Any] | None
+    declared: dict[str, str] = {}
 
 
 class TopicTypes:
@@ -48,6 +51,7 @@ class TopicTypes:
         self._whole_fields = {*WHOLE_FIELDS, *whole_fields}
         self._conditional = conditional
         self._types = nested("struct", {})
+        self._declared: Mapping[str, str] = {}
         self._latest = NULL, NULL  # the last argument and result of `settled`
         self.is_stable = False  # false for a topic whose first files were written without stored types
 
@@ -55,7 +59,7 @@ class TopicTypes:
         """Read the stored types. If there are none, store whether the topic already has files."""
         if self._read() is None:
             is_stable = not has_files()
-            self._write(self._types if is_stable else None, None)
+            self._write(self._types if is_stable else None, {}, None)
             self.is_stable = is_stable
 
     def settled(self, shape: ColumnType) -> ColumnType:
@@ -67,10 +71,20 @@ class TopicTypes:
             if self._extended(shape) is not None:
                 stored = self._read()  # Another task may have chosen types for these fields.
                 if (types := self._extended(shape)) is not None:
-                    self._write(types, stored)
+                    self._write(types, self._declared, stored)
                     self._types = types
             self._latest = shape, self._columns(shape)
         return self._latest[1]
+
+    def first_types(self, labels: Mapping[str, str]) -> Mapping[str, str]:
+        """Return the stored types of a captured table's columns. Columns without one get it from `labels`."""
+        if labels.keys() - self._declared.keys():
+            stored = self._read()  # Another task may have chosen types for these columns.
+            declared = {**labels, **self._declared}
+            if declared != self._declared:
+                self._write(self._types, declared, stored)
+                self._declared = declared
+        return self._declared
 
     def conflicts(self, shape: ColumnType) -> set[str]:
         """Return the fields of an inferred struct type whose columns cannot hold their values."""
@@ -110,11 +124,12 @@ class TopicTypes:
             raise StoreRejected(f"{self._key} has no column types ({error}); restore its earlier version") from None
         if stored.version != _VERSION:
             raise StoreRejected(f"{self._key} was written by a newer version of Moldau; upgrade this worker")
+        self._declared = stored.declared
         self.is_stable = stored.types is not None
         return version
 
-    def _write(self, types: ColumnType | None, before: Version | None) -> None:
-        content = msgspec.json.encode(_Stored(_VERSION, None if types is None else _encoded(types)))
+    def _write(self, types: ColumnType | None, declared: Mapping[str, str], before: Version | None) -> None:
+        content = msgspec.json.encode(_Stored(_VERSION, None if types is None else _encoded(types), dict(declared)))
         if self._conditional:
             self._bucket.replace(self._key, content, before)
         else:

@@ -363,7 +363,7 @@ NEW_DEFAULTS = (
         new="true",
         why="A column has one type in all Parquet files, and a captured table gets its types, deletes and truncates.",
         existing="A topic that has files keeps its types. The placeholder of a large value becomes null, and is listed "
-        "in `moldau_unchanged`. If a transform has removed the change event's envelope, it stops the sink.",
+        "in `moldau_unchanged`.",
         needs=("format.class",),
     ),
     NewDefault(
@@ -375,8 +375,7 @@ NEW_DEFAULTS = (
         why="A missing table is created, a new column keeps later fractions, and a captured table gets its types, "
         "renames and truncates.",
         existing="Existing columns keep their types. The placeholder of a large value becomes null, and is listed in "
-        "`moldau_unchanged`. Without the change event's envelope, or if the table cannot get that column, it stops "
-        "the sink.",
+        "`moldau_unchanged`. If the table cannot store that, the placeholder stays, and the sink is degraded.",
     ),
 )
 

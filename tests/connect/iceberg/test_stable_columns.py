@@ -8,10 +8,12 @@ from typing import Any
 
 import pytest
 
+from moldau.connect.batching import TargetUnavailable
 from moldau.connect.connector import BadRecords
 from moldau.connect.converters.types_header import CAPTURE_HEADER
 from moldau.connect.records import Schema, SinkRecord
 from moldau.core.base.errors import ConfigError
+from moldau.serialization.changes.placeholder import PLACEHOLDER
 from tests.support.apps.iceberg_lake import Lake
 from tests.support.apps.s3_memory import drain, records_of
 
@@ -76,6 +78,33 @@ def test_an_existing_column_keeps_its_type_and_a_new_one_gets_the_declared_type(
         {"old": 1, "new": None},
         {"old": 2, "new": date(1970, 1, 3)},
     ]
+
+
+@pytest.mark.parametrize("evolves", [True, False])
+def test_a_placeholder_without_its_envelope_does_not_stop_an_existing_table(lake: Lake, evolves: bool) -> None:
+    schema = Schema("struct", fields={"text": Schema("string")})
+    captured = {"value_schema": schema, "headers": [(CAPTURE_HEADER, b"postgresql")]}
+    drain(lake.sink(), records_of([{"text": "long"}], **captured))
+    sink = lake.sink(STABLE | {"iceberg.tables.evolve-schema-enabled": str(evolves)})
+    drain(sink, records_of([{"text": PLACEHOLDER}], 1, **captured))
+    assert ({"text": None, "moldau_unchanged": {"text": True}} if evolves else {"text": PLACEHOLDER}) in lake.rows()
+    assert ("REPLICA IDENTITY FULL" in sink.differences()) is not evolves
+
+
+def test_tasks_that_add_a_column_with_different_types_agree(lake: Lake) -> None:
+    def record(partition: int, offset: int, name: str, value: Any, kind: Any) -> list[SinkRecord]:
+        schema = Schema("struct", fields={name: Schema(kind)})
+        headers = [(CAPTURE_HEADER, b"postgresql")]
+        return [SinkRecord("logs", partition, offset, None, {name: value}, 0, headers, schema)]
+
+    first = lake.sink(STABLE)
+    drain(first, record(0, 0, "id", 1, "int32"))
+    second = lake.sink(STABLE, partition=1)
+    drain(first, record(0, 1, "v", 1, "int32"))
+    with pytest.raises(TargetUnavailable):
+        second.put(record(1, 0, "v", "x", "string"))
+    drain(second, record(1, 0, "v", "x", "string"))
+    assert {"id": None, "v": None, "v__text": "x"} in lake.rows()
 
 
 def test_a_late_record_of_another_task_reaches_the_renamed_column(lake: Lake) -> None:

@@ -13,9 +13,8 @@ import pytest
 from obstore.store import MemoryStore
 
 from moldau.connect.columnar.records import ColumnRecords, PartitionColumn
-from moldau.connect.connector import BadRecords
 from moldau.connect.converters.types_header import CAPTURE_HEADER
-from moldau.connect.records import SinkRecord, TopicPartition
+from moldau.connect.records import Schema, SinkRecord, TopicPartition
 from moldau.serialization.changes.placeholder import PLACEHOLDER
 from tests.support.apps.s3_memory import PLACE, MemoryS3Sink, drain, objects, records_of, rows, started
 
@@ -113,10 +112,31 @@ def test_a_topic_with_files_gets_no_placeholder_and_survives_a_delete() -> None:
     assert (update["after"].get("text"), update["moldau_unchanged"]) == (None, {"text": True})
 
 
-def test_a_placeholder_without_its_envelope_is_a_bad_record() -> None:
-    with pytest.raises(BadRecords, match="REPLICA IDENTITY FULL") as bad:
-        opened(MemoryStore()).put(records_of([None, {"text": "a"}, {"text": PLACEHOLDER}], headers=CAPTURED))
-    assert bad.value.reasons.keys() == {2}
+def test_a_placeholder_without_its_envelope_is_flagged() -> None:
+    values = [{"text": PLACEHOLDER}, {"text": "a"}]
+    schema = Schema("struct", fields={"text": Schema("string")})
+    drain(opened(store := MemoryStore()), records_of(values, headers=CAPTURED, value_schema=schema))
+    assert len(schemas(store)) == 1
+    assert rows(objects(store)) == [
+        {"text": None, "moldau_unchanged": {"text": True}},
+        {"text": "a", "moldau_unchanged": None},
+    ]
+
+
+def test_a_stored_type_of_a_captured_column_outlasts_a_task(caplog: pytest.LogCaptureFixture) -> None:
+    store = MemoryStore()
+    store.put(TYPES, b'{"version":1,"types":{},"declared":{"v":"long"}}')
+    schema = Schema("struct", fields={"v": Schema("string")})
+    drain(opened(store), records_of([{"v": "a"}], headers=CAPTURED, value_schema=schema))
+    assert rows(objects(store)) == [{"v__text": "a"}]
+    assert "'v__text'" in caplog.text
+
+
+def test_a_zero_date_is_null_and_its_text_is_kept() -> None:
+    schema = Schema("struct", fields={"d": Schema("int64", name="io.debezium.time.Timestamp")})
+    headers = [*CAPTURED, ("moldau.texts", b'{"d":[0,"0000-00-00 00:00:00"]}')]
+    drain(opened(store := MemoryStore()), records_of([{"d": 0}], headers=headers, value_schema=schema))
+    assert rows(objects(store)) == [{"d": None, "moldau_unfit": '{"d":"0000-00-00 00:00:00"}'}]
 
 
 def test_a_large_value_that_a_key_change_lost_is_reported() -> None:

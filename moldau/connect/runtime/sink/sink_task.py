@@ -693,6 +693,14 @@ class SinkTask:
         sink = self._sink
         return sink.follows_declarations and not self._settings.writes_repeated_rows and sink.keeps_history(topic)
 
+    def _needs_whole_tables(self, places: Sequence[TopicPartition]) -> bool:
+        """Return whether the sink may keep a replica or a history of a captured table."""
+        sink = self._sink
+        if not isinstance(sink, ReplicaSink):
+            return False
+        is_lake = isinstance(sink, LakeSink) and sink.lake is not None
+        return sink.keeps_replicas or is_lake or any(self._is_history(place.topic) for place in places)
+
     def _takes_truncates(self, topic: str) -> bool:
         return self._sink.takes_truncates or self._is_history(topic)
 
@@ -751,7 +759,7 @@ class SinkTask:
         self._assigned = set(places)
         self._ever_assigned |= self._assigned
         self._deleted.assign(stored)
-        if isinstance(self._sink, ReplicaSink) and self._sink.keeps_replicas and places and not self._unopened:
+        if places and not self._unopened and self._needs_whole_tables(places):
             self._incomplete.add(self._deleted.check_start(self._cluster, group_of(self._config.name), places))
         self._remote_wait.assign(stored)
         self._paused -= self._assigned

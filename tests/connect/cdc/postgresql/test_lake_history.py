@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from datetime import date
+from datetime import date, datetime
+from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
 import pytest
 from psycopg.rows import dict_row
 
+from moldau.client.admin.admin_client import Admin
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.lake_histories import KINDS, History, history
 from tests.support.apps.postgres_capture import (
@@ -83,6 +85,43 @@ def test_the_current_rows_equal_the_source(rig: ConnectRig, database: Database, 
     shares = [row["share" if copy.lake else "share__2"] for row in copy.current_rows()]
     assert shares == [row["share"] for row in source_rows(database)]
     assert not copy.lake or copy.current_rows() == source_rows(database)
+
+
+@pytest.mark.parametrize("has_old_rows", [True, False])
+def test_another_type_gets_another_column(
+    rig: ConnectRig, database: Database, copy: History, has_old_rows: bool
+) -> None:
+    table = "CREATE TABLE t (id int PRIMARY KEY, a numeric(9, 2), b int, c int, d date)"
+    capture(rig, database, table, "INSERT INTO t VALUES (1, 1.25, 1, 1, '2027-01-01')")
+    if has_old_rows:
+        assert copy.copy(rig, TOPIC) is None
+    migration = "ALTER TABLE t ALTER a TYPE numeric(12, 4), ALTER b TYPE numeric(9, 2), ALTER c TYPE text, "
+    migration += "ALTER d TYPE timestamp"
+    capture(rig, database, migration, "INSERT INTO t VALUES (2, 1.2345, 2.75, 'x', '2027-01-01 10:00')")
+    assert copy.copy(rig, TOPIC) is None
+    rows = [{name[0]: value for name, value in row.items() if value is not None} for row in copy.current_rows()]
+    assert rows == [
+        {"i": 1, "a": Decimal("1.25"), "b": 1, "c": "1", "d": datetime(2027, 1, 1)},
+        {"i": 2, "a": Decimal("1.2345"), "b": Decimal("2.75"), "c": "x", "d": datetime(2027, 1, 1, 10)},
+    ]
+    if has_old_rows:
+        capture(rig, database, "ALTER TABLE t RENAME c TO e", "UPDATE t SET b = 0 WHERE id = 1")
+        assert copy.copy(rig, TOPIC) is None
+        assert [row["e__text" if copy.lake else "c__text"] for row in copy.current_rows()] == ["1", "x"]
+
+
+@pytest.mark.parametrize("later_rows", [0, 1])
+def test_a_late_history_warns_once(
+    rig: ConnectRig, database: Database, copy: History, later_rows: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    capture(rig, database, "CREATE TABLE t (id int PRIMARY KEY, term interval)", "INSERT INTO t VALUES (1)")
+    admin = Admin(rig.connection)
+    admin.delete_records(admin.offsets([(TOPIC, number) for number in range(3)], latest=True))
+    capture(rig, database, f"INSERT INTO t SELECT 2, '1 month' LIMIT {later_rows}")
+    assert copy.copy(rig, TOPIC) is None
+    assert caplog.text.count("may lack rows") == 1
+    if later_rows:
+        assert copy.query("SELECT moldau_unfit FROM history") == [{"moldau_unfit": '{"after.term":"P1M"}'}]
 
 
 def test_no_value_of_any_type_stops_the_sink(rig: ConnectRig, database: Database, copy: History) -> None:
