@@ -1,6 +1,6 @@
 """Keeps track of what a capture connector's topics lack, for the connector's status.
 
-A *gap* is an included table that is not captured, or a table whose topic lacks a row.
+A *gap* is an included table that is not captured, or a table whose topic lacks a row or a column.
 """
 
 from __future__ import annotations
@@ -34,9 +34,15 @@ class Gaps:
             self._lost_rows = dict(unpack(position[_FIELD], list[tuple[TableId, str]]))
             self._publish()
 
-    def note_tables(self, captured: Collection[TableId], uncaptured: Mapping[TableId, str]) -> None:
-        """Note which tables are captured now. `uncaptured` has the reason for each other table that is included."""
+    def note_tables(
+        self, captured: Collection[TableId], uncaptured: Mapping[TableId, str], incomplete: Sequence[str] = ()
+    ) -> None:
+        """Note which tables are captured now. `uncaptured` has the reason for each other table that is included.
+
+        `incomplete` has a message for each table that is captured only in part.
+        """
         self._uncaptured = [f"{table} is not captured, because {why}" for table, why in sorted(uncaptured.items())]
+        self._uncaptured += incomplete
         self._lost_rows = {table: why for table, why in self._lost_rows.items() if table in captured}
         self._publish()
 

@@ -49,6 +49,11 @@ def instructions(settings: PostgresSettings, steps: Sequence[str]) -> str:
     )
 
 
+def in_one_line(steps: Sequence[str]) -> str:
+    """Return setup statements as one line that can be pasted into a SQL client."""
+    return " ".join([*map(_with_block_comment, steps[:-1]), *steps[-1:]])
+
+
 def _with_block_comment(step: str) -> str:
     """Turn a statement's `--` comment into a block comment.
 

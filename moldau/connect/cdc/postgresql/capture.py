@@ -13,9 +13,11 @@ from moldau.connect.cdc.connector import NEEDS_SNAPSHOT
 from moldau.connect.cdc.events import TableEvents
 from moldau.connect.cdc.heartbeats import Heartbeats
 from moldau.connect.cdc.names import TableId
+from moldau.connect.cdc.postgresql.advice import in_one_line
 from moldau.connect.cdc.postgresql.catalog import may_be_renamed, read_table
 from moldau.connect.cdc.postgresql.changes import ChangeDecoder
 from moldau.connect.cdc.postgresql.connections import Connection, Connections
+from moldau.connect.cdc.postgresql.generated_columns import unfetchable_columns
 from moldau.connect.cdc.postgresql.migrations.uncaptured import uncaptured_tables
 from moldau.connect.cdc.postgresql.offset_check import History
 from moldau.connect.cdc.postgresql.pgoutput import parse_lsn
@@ -138,6 +140,9 @@ class Capture:
             # Record the catalog state before opening the snapshot, so that a migration in between is detected.
             if self._streams:
                 self._watch.adopt(self._captured)
+                # The snapshot of an empty table has no record that would introduce its generated columns.
+                for pending in self._pending if settings.guards_publication else ():
+                    self._watch.include_generated(pending.table)
             reader, lsn = self._consistent_reader(creates_slot=slot is None)
         if self._streams:
             self._history.start_anew(lsn)
@@ -200,7 +205,9 @@ class Capture:
                 continue
             self._watch.include_generated(table)
             stored = read_table(self._connection, table, settings.publication)
-            if self._streams and stored and stored.facts.row_key and settings.snapshot_select(table) is None:
+            if table in self._publication.unreadable:
+                self._watch.doubt(table, "the connector's user could not read its earlier rows")
+            elif self._streams and stored and stored.facts.row_key and settings.snapshot_select(table) is None:
                 self._publication.require_readable([table])
                 incremental.add(table)
                 self._await_writers()
@@ -336,11 +343,18 @@ class Capture:
         self._look()
 
     def _look(self) -> None:
-        """Check the catalog for migrations, and report the included tables that are not captured."""
+        """Check the catalog for migrations, and report the included tables that are not captured completely."""
         settings = self._settings
-        self._watch.look(self._captured, self._decoder.chunks.log_end)
+        unreadable = self._publication.unreadable
+        self._watch.look(self._captured, self._decoder.chunks.log_end, unreadable)
         reasons = uncaptured_tables(self._connection, settings, self._captured, self._watch.names)
-        settings.gaps.note_tables(self._captured, reasons | self._publication.unpublished)
+        incomplete = [
+            f"{table} waits for a snapshot, because the connector's user may not read it. Run: {in_one_line(grants)}"
+            for table, grants in unreadable.items()
+            if self._watch.has_doubt(table)
+        ]
+        incomplete += unfetchable_columns(self._connection, settings, self._captured)
+        settings.gaps.note_tables(self._captured, reasons | self._publication.unpublished, incomplete)
 
     def _compare_tables(self) -> None:
         """Queue snapshots of the tables whose rows may have changed without events."""
@@ -351,6 +365,9 @@ class Capture:
         stale += [(table, _HIDDEN_KEY) for table in self._with_hidden_keys()]
         incremental = decoder.incremental
         for table, reason in stale:
+            if table in self._publication.unreadable and not self._settings.reread_obstacle(table):
+                self._watch.doubt(table, reason)
+                continue
             incremental.reread(table, reason)
             if self._watch.generated(table):  # the table may have a new generated column
                 decoder.prepare_again(table)

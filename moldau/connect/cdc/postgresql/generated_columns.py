@@ -11,18 +11,47 @@ sent without the generated column, and a later event provides it.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 import psycopg
 from psycopg import sql
 
+from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.postgresql import pgoutput
-from moldau.connect.cdc.postgresql.catalog import ColumnFacts, Visibility, await_visible
-from moldau.connect.cdc.postgresql.connections import RawRow, raw_rows
+from moldau.connect.cdc.postgresql.catalog import ColumnFacts, Visibility, await_visible, read_table
+from moldau.connect.cdc.postgresql.connections import Connection, RawRow, raw_rows
 from moldau.connect.cdc.postgresql.pgoutput import DATA, KIND_AT, TUPLE_KIND_AT, UNCHANGED, RelationColumn
+from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.cdc.postgresql.tables import CapturedTable, Key, TableContext, identifiers
+from moldau.serialization.changes.snapshot_command import snapshot_command
 
 _UNFETCHED = "the generated columns of some changes could not be fetched"
+_WITHOUT_PRIMARY_KEY = """
+SELECT DISTINCT nspname, relname
+FROM pg_attrdef JOIN pg_attribute ON attrelid = adrelid AND attnum = adnum
+JOIN pg_class c ON c.oid = adrelid JOIN pg_namespace n ON n.oid = relnamespace
+WHERE attgenerated <> '' AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary) ORDER BY 1, 2
+"""
+
+
+def unfetchable_columns(
+    connection: Connection, settings: PostgresSettings, captured: Collection[TableId]
+) -> Iterator[str]:
+    """Yield a message for each captured table whose changes lack generated columns, because it has no key."""
+    if not settings.completes_changes or settings.snapshot_mode in ("no_data", "never"):
+        return
+    for table in map(TableId._make, connection.execute(_WITHOUT_PRIMARY_KEY).fetchall()):
+        stored = read_table(connection, table, settings.publication, with_generated=True) if table in captured else None
+        if stored is None or stored.facts.row_key:
+            continue
+        if names := [name for name in stored.unsent if settings.columns.match(f"{table}.{name}")]:
+            # With message.key.columns, a new primary key does not change the record key, and so causes no snapshot.
+            has_custom_key = settings.message_key(table, list(stored.facts.columns), ())
+            snapshot = f" and run {snapshot_command(settings.name, table)} with --blocking" if has_custom_key else ""
+            yield (
+                f"changes of {table} lack the generated column {', '.join(names)}, because PostgreSQL does not send it "
+                f"and the table has no key. Add a primary key{snapshot}, or add the column to column.exclude.list"
+            )
 
 
 class GeneratedColumns:

@@ -244,3 +244,53 @@ def test_a_later_table_has_its_generated_columns(source, own, when):
         source.run("; ".join([*steps, "INSERT INTO g VALUES (2)"]))
         run.until(lambda: len({row[1] for row in summary(run.records[1:])}) == 2)
     assert {row[1:] for row in summary(run.records[1:])} == {(1, 2), (2, 4)}
+
+
+@pytest.fixture
+def owner(source: Database) -> Iterator[dict[str, str]]:
+    """Yield the settings for a user who owns the table `t` and is no superuser."""
+    source.run("CREATE ROLE app LOGIN REPLICATION", "GRANT CREATE ON DATABASE postgres TO app")
+    source.run("GRANT USAGE ON SCHEMA public TO app", f"{TABLE}; ALTER TABLE t OWNER TO app")
+    yield {"database.user": "app", "moldau.gaps.degrade": "true"}
+    source.run("DROP OWNED BY app", "DROP ROLE app")
+
+
+def test_the_advice_for_a_table_of_another_role_is_complete(source, owner):
+    run = started(source, "SELECT 1", owner)
+    source.run("CREATE TABLE c (id int PRIMARY KEY); INSERT INTO c VALUES (7)")
+    run.catch_up()
+    source.run(gaps(run).partition("Run: ")[2])
+    assert summary(run.catch_up()) == [("r", 7)]
+    assert not gaps(run)
+
+
+@pytest.mark.parametrize("key", ["PRIMARY KEY", ""])
+def test_an_unreadable_table_waits_for_its_snapshot_while_the_others_continue(source, owner, key):
+    run = started(source, "SELECT 1", owner)
+    [(publication,)] = source.run("SELECT pubname::text FROM pg_publication")
+    source.run(f"CREATE TABLE c (id int {key}); ALTER TABLE c REPLICA IDENTITY FULL; INSERT INTO c VALUES (7)")
+    for value, cause in enumerate((f"ALTER PUBLICATION {publication} ADD TABLE c", "ALTER TABLE c ALTER id TYPE int8")):
+        source.run("REVOKE SELECT ON c FROM app", f"{cause}{' USING id + 1' * value}", "UPDATE t SET v = 2")
+        assert summary(run.catch_up()) == [("u", 1, 2)]
+        assert summary(run.catch_up()) == []
+        assert gaps(run).startswith("public.c waits for a snapshot")
+        source.run(gaps(run).partition("Run: ")[2])
+        assert ("r", 7 + value) in summary(run.catch_up())
+        run.catch_up()
+        assert not gaps(run)
+
+
+def test_generated_columns_of_a_table_without_a_key_are_a_gap_until_it_has_a_key(source):
+    if source.connection.info.server_version >= 180000:
+        pytest.skip("this version of PostgreSQL sends stored generated columns")
+    run = started(source, f"{TABLE}; ALTER TABLE t ADD twice int GENERATED ALWAYS AS (v * 2) STORED")
+    source.run("ALTER TABLE t DROP CONSTRAINT t_pkey", "ALTER TABLE t REPLICA IDENTITY FULL")
+    run.catch_up()
+    source.run("UPDATE t SET v = 2")
+    run.catch_up()
+    assert gaps(run).startswith("changes of public.t lack the generated column twice")
+    source.run("ALTER TABLE t ADD PRIMARY KEY (id)")
+    assert summary(run.catch_up())[-1] == ("r", 1, 2, 4)
+    source.run("UPDATE t SET v = 9")
+    assert summary(run.catch_up()) == [("u", 1, 9, 18)]
+    assert not gaps(run)

@@ -267,10 +267,17 @@ class TableWatch:
             self._connection.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ READ ONLY")
             return _observe(self._connection, self._settings, tables)
 
-    def look(self, captured: Collection[TableId], log_end: Callable[[], int]) -> None:
+    def has_doubt(self, table: TableId) -> bool:
+        """Return whether a table is marked for a snapshot that is not queued yet."""
+        return table in self._entries and self._entries[table].doubt is not None
+
+    def look(
+        self, captured: Collection[TableId], log_end: Callable[[], int], unreadable: Collection[TableId] = ()
+    ) -> None:
         """Read the catalog, and remember which tables have changed. `compare` examines them later.
 
-        The catalog is not read while an earlier reading still waits for the stream to catch up.
+        The catalog is not read while an earlier reading still waits for the stream to catch up. A table in
+        `unreadable` keeps its doubt, and is compared once the connector's user may read it.
         """
         absent = [table for table, entry in self._entries.items() if not entry.is_gone and table not in captured]
         for table in absent:
@@ -297,6 +304,8 @@ class TableWatch:
                 columns = observation.state.shape.columns
                 excluded = [c.number for c in columns if not c.is_selected and names.get(c.number) == c.name]
                 self._changing(table).state = with_exclusions(entry.state, excluded)
+            if table in unreadable and self.has_doubt(table):
+                continue
             if entry is None or entry.state != observation.state or entry.doubt or entry.partitions:
                 tables[table] = observation
         self._is_outdated, self._is_look_whole = False, len(observed) == len(captured)
@@ -347,7 +356,10 @@ class TableWatch:
                 continue
             state = observation.state
             width = entry.state.shape.width if entry.state and entry.state.oid == state.oid else state.shape.width
-            if max(state.shape.unsent, default=0) > width and self._add_generated(table, after=width):
+            # Generated columns are fetched by key, so a table that gains a key gains all of them.
+            has_gained_key = entry.state is not None and not entry.state.shape.key and bool(state.shape.key)
+            after = 0 if has_gained_key else width
+            if max(state.shape.unsent, default=0) > after and self._add_generated(table, after=after):
                 reason = reason or _NEW_GENERATED
             for column in state.shape.columns:
                 if column.number > width and column.is_selected:

@@ -116,6 +116,9 @@ class Publication:
         # Whether the publication was FOR ALL TABLES at the start or at the end of the last `prepare`.
         self.has_all_tables = False
         self.unpublished: dict[TableId, str] = {}  # why each included table was left out by the last `prepare`
+        # The statements that grant the missing rights for each captured table. Without `moldau.gaps.degrade` this stays
+        # empty, and a snapshot of such a table fails the task.
+        self.unreadable: dict[TableId, list[str]] = {}
         if self._version < _OLDEST_SERVER:
             raise ConfigError("change data capture needs PostgreSQL 13 or later")
 
@@ -218,6 +221,9 @@ class Publication:
         published = self._published()
         captured = [table for table in wanted if table.id in published and settings.captures(table.id)]
         self._require_hidden_in_partitions(captured, tables)
+        if settings.degrades_with_gaps:
+            grants = {table.id: read_rights([table], settings, self._user) for table in captured}
+            self.unreadable = {table: missing for table, missing in grants.items() if missing}
         settings.gauges["captured_tables"] = len(captured)
         settings.gauges["unpublished_tables"] = sum(table.id not in published for table in wanted)
         if existing is not None:
@@ -246,7 +252,7 @@ class Publication:
     def _why_unpublished(
         self, existing: _Existing, wanted: Sequence[Table], tables: Sequence[Table], published: _Published
     ) -> dict[TableId, str]:
-        """Return why each included table is not in the publication, with the statement that repairs this."""
+        """Return why each included table is not in the publication, with the statements that repair this."""
         settings = self._settings
         # Without an include list, a publication that the user manages says which tables are included.
         if not (self._is_ours(existing) or settings.table_include):
@@ -258,7 +264,8 @@ class Publication:
             fixes = self._identity_fixes(_with_partitions([table], tables)) if existing.needs_identity else []
             why = "it has no usable key or replica identity" if fixes else "the publication lacks it"
             step = fixes[0] if fixes else f"ALTER PUBLICATION {self._name} ADD TABLE {listed([table])};"
-            reasons[table.id] = f"{why}. Run: {step}"
+            rights = [] if settings.snapshot_mode in ("no_data", "never") else self._read_rights([table])
+            reasons[table.id] = f"{why}. Run: {advice.in_one_line([*rights, step])}"
         return reasons
 
     def _require_hidden_in_partitions(self, captured: Sequence[Table], tables: Sequence[Table]) -> None:
