@@ -21,7 +21,7 @@ from moldau.cli.common.rest_options import (
     rest_options,
     rest_target,
 )
-from moldau.cli.services.connector_snapshot import SnapshotFollower
+from moldau.cli.services.connector_snapshot import SnapshotFollower, request_when_started
 from moldau.client.connect_rest import ConnectClient, ConnectorStatus, ConnectRejected, ConnectUnreachable
 from moldau.core.base.documents import load_struct
 from moldau.core.base.text import decode_text
@@ -290,7 +290,7 @@ def snapshot(client: ConnectClient, name: str, table_name: str, blocking: bool, 
     Example:
       moldau connector snapshot shop public.orders
     """
-    request_id = client.request_snapshot(name, table_name, blocking=blocking)
+    request_id = request_when_started(client, name, table_name, blocking=blocking)
     request = SnapshotFollower(client, name, request_id).follow(to_end=not no_wait)
     if request.message:
         message(f"warning: {request.message}")

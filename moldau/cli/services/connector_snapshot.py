@@ -1,4 +1,4 @@
-"""Follows a requested snapshot for `moldau connector snapshot`, and prints its progress."""
+"""Requests and follows a snapshot for `moldau connector snapshot`, and prints its progress."""
 
 from __future__ import annotations
 
@@ -23,6 +23,31 @@ _PHASES = {
     SnapshotPhase.REQUESTED: "waits for the connector's current snapshot",
     SnapshotPhase.QUEUED: "waits for earlier changes, other snapshots or open transactions",
 }
+
+
+def request_when_started(
+    client: ConnectClient,
+    name: str,
+    table: str,
+    *,
+    blocking: bool,
+    clock: Callable[[], float] = time.monotonic,
+    sleep: Callable[[float], None] = time.sleep,
+) -> str:
+    """Request a snapshot and return its id. If the connector is starting, wait for it within the client's timeout."""
+    deadline_s = clock() + client.timeout_s
+    while True:
+        try:
+            return client.request_snapshot(name, table, blocking=blocking)
+        except ConnectRejected as error:
+            if error.status != HTTPStatus.CONFLICT:
+                raise
+            status = client.connector(name)
+            if status.failed or status.state in ("PAUSED", "STOPPED"):
+                raise
+            if clock() >= deadline_s:
+                raise CliError(str(error), code=Exit.TIMEOUT) from None
+        sleep(_POLL_S)
 
 
 class SnapshotFollower:

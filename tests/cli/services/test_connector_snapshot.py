@@ -7,8 +7,15 @@ from typing import Any
 import pytest
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.services.connector_snapshot import SnapshotFollower
-from moldau.client.connect_rest import ConnectorStatus, ConnectUnreachable, SnapshotPhase, SnapshotStatus, TaskStatus
+from moldau.cli.services.connector_snapshot import SnapshotFollower, request_when_started
+from moldau.client.connect_rest import (
+    ConnectorStatus,
+    ConnectRejected,
+    ConnectUnreachable,
+    SnapshotPhase,
+    SnapshotStatus,
+    TaskStatus,
+)
 
 
 def request(state: str, rows: int = 0) -> SnapshotStatus:
@@ -63,3 +70,31 @@ def test_it_gives_up_if_nothing_works_on_the_request(worker: Worker, cause: str,
     with pytest.raises(CliError, match=cause) as raised:
         worker.follow()
     assert (raised.value.code, step in str(raised.value.hint)) == (Exit.TIMEOUT, True)
+
+
+class StartingWorker(Worker):
+    """Rejects requests until the second `started_s`."""
+
+    def __init__(self, started_s: int, task_state: str) -> None:
+        super().__init__(task_state=task_state)
+        self.started_s = started_s
+
+    def request_snapshot(self, _name: str, _table: str, **_: bool) -> str:
+        if self.now_s < self.started_s:
+            raise ConnectRejected(409, "shop is not running")
+        return "id"
+
+    def request(self: Any) -> str:
+        return request_when_started(self, "shop", "t", blocking=False, clock=lambda: self.now_s, sleep=self.sleep)
+
+
+def test_a_request_waits_within_the_timeout_for_a_connector_that_starts() -> None:
+    assert StartingWorker(3, "UNASSIGNED").request() == "id"
+    with pytest.raises(CliError) as raised:
+        StartingWorker(9, "UNASSIGNED").request()
+    assert raised.value.code is Exit.TIMEOUT
+
+
+def test_a_request_does_not_wait_for_a_failed_connector() -> None:
+    with pytest.raises(ConnectRejected):
+        StartingWorker(1, "FAILED").request()
