@@ -6,10 +6,11 @@ The worker compares both with the topic, to detect that a partition has lost rec
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from moldau.client.consumer.position_check import NO_EPOCH
+from moldau.client.views.captured_tables import TableDeclaration
 from moldau.connect.origins import Origins
 from moldau.connect.records import Offsets, TopicPartition
 from moldau.connect.replicas import ReplicaSink
@@ -37,6 +38,8 @@ class FingerprintingSink(ReplicaSink, ABC):
     last_records: Mapping[TopicPartition, LastRecord] = {}  # set by the worker before each `put`
     last_read: Mapping[TopicPartition, LastRecord] = {}  # the last records that the worker read, including dropped ones
     origins = Origins()  # set by the worker before `open`
+    # Set by the worker before `open`. It returns the declarations of the captured tables among the given topics.
+    find_tables: Callable[[Collection[str]], Mapping[str, TableDeclaration]] | None = None
 
     @abstractmethod
     def stored_records(self) -> Mapping[TopicPartition, LastRecord]:
@@ -48,6 +51,9 @@ class FingerprintingSink(ReplicaSink, ABC):
 
     def prepare_view(self, topic: str) -> None:
         """Create the missing target table for a materialized view whose topic is still empty."""
+
+    def prepare_copies(self, topics: Collection[str], is_empty: Callable[[str], bool]) -> None:
+        """Create the missing target tables for the empty captured tables among these topics."""
 
     def can_rebuild(self) -> bool:
         """Return whether the sink's settings allow `rebuild`."""

@@ -73,6 +73,7 @@ class TableDeclaration(msgspec.Struct, frozen=True):
         has_snapshots: Whether the connector reads the rows that were written or changed without a change event.
         connector: The name of the connector that keeps the declaration up to date.
         source_types: The types that compare or print differently from their columns' DuckDB types, by column.
+        inexact_columns: The columns whose DuckDB type does not tell a SQL sink which type to give them.
     """
 
     prefix: str
@@ -87,6 +88,7 @@ class TableDeclaration(msgspec.Struct, frozen=True):
     has_snapshots: bool = True
     connector: str = ""
     source_types: dict[str, SourceType] = {}
+    inexact_columns: tuple[str, ...] = ()
 
     @property
     def topic(self) -> str:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from moldau.client.views.captured_tables import ColumnRename, TableDeclaration
 from moldau.connect.cdc.connector import CaptureSource
 from moldau.connect.cdc.names import TableId
-from moldau.connect.cdc.sql_types import sql_type
+from moldau.connect.cdc.sql_types import is_inexact, sql_type
 from moldau.connect.converters import Converter
 from moldau.connect.records import Schema
 from moldau.serialization.changes.placeholder import PLACEHOLDER
@@ -63,6 +63,8 @@ def declaration_of(
     source_types = source.history.source_types.get(table, {})
     fields = layout.value.fields["after"].fields
     columns = {name: sql_type(field, source_types.get(name)) for name, field in fields.items()}
+    inexact = {name for name, field in fields.items() if is_inexact(field, source_types.get(name))}
+    inexact |= {*(stored.inexact_columns if stored else ())} - fields.keys()
     renames = all_renames(layout.renames, stored, now_ms)
     # A missing column was not dropped, unless the renames say so.
     if stored is not None and not layout.is_complete and renames == stored.renames:
@@ -89,6 +91,7 @@ def declaration_of(
         has_snapshots=source.reread_obstacle(table) is None and source.snapshot_select(table) is None,
         connector=source.name,
         source_types={name: source_types[name] for name in columns if name in source_types},
+        inexact_columns=tuple(name for name in columns if name in inexact),
     )
 
 

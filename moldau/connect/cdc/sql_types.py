@@ -36,6 +36,7 @@ _BY_NAME = {
     "Uuid": "UUID",
     "VariableScaleDecimal": f"DECIMAL({_DIGITS_MAX},{_FREE_SCALE})",
 }
+_INEXACT = ("Bits", "Interval", "IsoDate", "NanoDuration", "ZonedTime")
 
 
 def sql_type(schema: Schema, source: SourceType | None) -> str:
@@ -47,6 +48,15 @@ def sql_type(schema: Schema, source: SourceType | None) -> str:
     if schema.type == "decimal":
         return _decimal(int(schema.parameters.get(PRECISION, _DIGITS_MAX)), schema.scale or 0)
     return _BY_NAME.get((schema.name or "").rpartition(".")[2]) or _BY_TYPE.get(schema.type, "JSON")
+
+
+def is_inexact(schema: Schema, source: SourceType | None) -> bool:
+    """Return whether a field only borrows the SQL type of another kind of field, as a geometry borrows JSON."""
+    if schema.type == "array" and schema.items is not None:
+        return is_inexact(schema.items, source)
+    name = (schema.name or "").rpartition(".")[2]
+    is_nested = schema.type in ("struct", "map") and name not in _BY_NAME
+    return is_nested or name in _INEXACT or source == SourceType("hstore")
 
 
 def source_type(name: str, modifier: int, labels: Sequence[str] | None) -> SourceType | None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 from msgspec import structs
@@ -134,11 +135,15 @@ class Route:
             record.partition, record.offset, record.timestamp = int(later), number, record.timestamp or number
         records, places = self._in_sink([record for record, _ in read])
         for record, place in zip(records, places, strict=True):
-            if record.value is not None:
+            if record.value is not None and not self._is_skipped(record):
                 try:
                     yield read[place][1], self._flat(record, number)
                 except ValueError as error:
                     raise Incomparable(f"the sink would reject one of its rows: {error}") from None
+
+    def _is_skipped(self, record: Record) -> bool:
+        """Return whether the sink skips a record, because of `moldau.keyless.tables=skip`."""
+        return record.key is None and self._options.pk_mode == "record_key" and not self._options.copies_keyless
 
     def _in_sink(self, records: list[Record]) -> tuple[list[Record], Sequence[int]]:
         """Apply the sink's transforms, and return the results with the indexes of their input records.
@@ -180,7 +185,12 @@ class Route:
             self._names[parts] = self._tables.name(flat)
         if captured := event_kind(flat) is EventKind.CHANGE:
             flat = structs.replace(flat, value=record.value.get("after"), value_schema=row_schema(flat))
-        change = change_of(self._options, flat)
+        options = self._options
+        if flat.key is None and options.pk_mode == "record_key":
+            # The sink applies such an event by its old values. It appends a plain row, unless the user asked for keys.
+            is_written = options.insert_mode != "update" if captured else "pk_mode" not in options.given
+            options = replace(options, pk_mode="none") if is_written else options
+        change = change_of(options, flat)
         return Written(self._names[parts], change.fields or {}, change.key, flat, captured)
 
     def shape(self, table: SourceTable) -> Shape | None:

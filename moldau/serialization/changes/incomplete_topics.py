@@ -11,7 +11,7 @@ It can if the topic still has a whole snapshot. Otherwise the setting `moldau.in
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -82,9 +82,14 @@ def describe_loss(connection: Connection, topic: str, snapshot: int) -> Loss:
 
 def declared(connection: Connection, topic: str) -> TableDeclaration | None:
     """Return a topic's declaration of its captured table, or None if it has none or cannot be asked."""
+    return declared_tables(connection, [topic]).get(topic)
+
+
+def declared_tables(connection: Connection, topics: Collection[str]) -> dict[str, TableDeclaration]:
+    """Return the declarations of the captured tables among `topics`, or nothing if the cluster cannot be asked."""
     with suppress(MoldauError), BrokerPool(connection) as brokers:
-        return read_tables(brokers, [topic]).get(topic)
-    return None
+        return read_tables(brokers, topics)
+    return {}
 
 
 def find_loss(connection: Connection, topic: str) -> Loss | None:

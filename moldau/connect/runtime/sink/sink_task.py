@@ -62,7 +62,7 @@ from moldau.connect.runtime.sink.view_watch import ViewWatch
 from moldau.connect.runtime.tasks import ClientsOutdated, ConnectorTaskFailed, TaskState, TopicHeld, WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import MoldauError
-from moldau.serialization.changes.incomplete_topics import IncompleteTable
+from moldau.serialization.changes.incomplete_topics import IncompleteTable, declared_tables
 from moldau.serialization.copy_origin import OriginMarker
 from moldau.serialization.errors import RegistryUnavailable
 from moldau.worker.failures import record_of
@@ -172,6 +172,7 @@ class SinkTask:
         logged_in = with_sink_login(connection, config)
         self._cluster = Admin(logged_in)
         self._read_views = partial(read_declarations, logged_in)
+        self._find_tables = partial(declared_tables, logged_in)
         self._views: ViewWatch | None = None
         read_committed = self._connection.settings.get("isolation.level") != "read_uncommitted"
         self._history = SinkHistoryCheck(logged_in, group_of(config.name), task.counts, read_committed=read_committed)
@@ -253,6 +254,8 @@ class SinkTask:
                 self._conversion.use_columns(sink.json_columns)
             if isinstance(sink, LakeSink) and sink.typed_topics is not None:
                 self._conversion.restore_types(sink.typed_topics)
+            if isinstance(sink, FingerprintingSink):
+                sink.find_tables = self._find_tables
             if isinstance(sink, ReplicaSink):
                 types = RestoredTypes(self._config.key_converter, self._config.value_converter, chain, ())
                 sink.with_types = types.restore
@@ -514,17 +517,22 @@ class SinkTask:
             self._target.end()
 
     def _prepare_views(self) -> None:
-        """Let the sink create target tables for the materialized views whose topics are still empty.
+        """Let the sink create target tables for the materialized views and captured tables whose topics are empty.
 
         Only the task that reads partition 0 creates a table. If a topic has records, its first batch creates the table
         instead, because old records may have columns that the view no longer declares.
         """
         topics = {place.topic for place in self._assigned if place.partition == 0}
-        for topic in self._views.look_ahead(topics) if self._views else ():
-            if isinstance(self._sink, FingerprintingSink) and self._is_empty(topic):
-                self._delivery.await_in_flight()
-                with self._delivery.calls:
-                    self._sink.prepare_view(topic)
+        if not (self._views and isinstance(self._sink, FingerprintingSink) and (due := self._views.due(topics))):
+            return
+        for topic in filter(self._is_empty, self._views.look_ahead(topics)):
+            self._delivery.await_in_flight()
+            with self._delivery.calls:
+                self._sink.prepare_view(topic)
+        if not self._views.has_transforms:  # A transform may change a captured table's name, key or columns.
+            self._delivery.await_in_flight()
+            with self._delivery.calls:
+                self._sink.prepare_copies(due, self._is_empty)
 
     def _check_idle_replicas(self) -> None:
         topics = self._incomplete.unexamined(self._task.held.paused)

@@ -40,6 +40,7 @@ class ViewWatch:
     ) -> None:
         self._read = read
         self._chain = chain
+        self.has_transforms = bool(chain.steps)
         self._views = views
         self._clock = clock
         self._with_records: set[str] = set()
@@ -49,14 +50,17 @@ class ViewWatch:
         """Make the next call of `look_ahead` ask the cluster, because the task has new partitions."""
         self._assigned_s = self._empty_due_s = self._clock()
 
+    def due(self, topics: set[str]) -> set[str]:
+        """Return the topics that `look_ahead` would look up now."""
+        return topics - self._with_records if self._clock() >= self._empty_due_s else set()
+
     def look_ahead(self, topics: set[str]) -> list[str]:
         """Return the topics that belong to a materialized view, among those from which no record was read yet.
 
         The cluster is asked at doubling intervals. A call before the next lookup is due returns an empty list.
         """
         now_s = self._clock()
-        empty = topics - self._with_records
-        if not empty or now_s < self._empty_due_s:
+        if not (empty := self.due(topics)):
             return []
         self._empty_due_s = now_s + min(now_s - self._assigned_s + _INTERVAL_S, _EMPTY_INTERVAL_MAX_S)
         with suppress(MoldauError):

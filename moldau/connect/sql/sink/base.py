@@ -11,7 +11,7 @@ import logging
 import threading
 from abc import abstractmethod
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -20,6 +20,7 @@ from typing import TypeVar
 
 import sqlalchemy as sa
 
+from moldau.client.views.captured_tables import TableDeclaration
 from moldau.connect.batching import TargetUnavailable, TopicUnavailable
 from moldau.connect.change_runs import ChangeRecords, parts_of
 from moldau.connect.connector import BadRecords
@@ -53,10 +54,11 @@ from moldau.connect.sql.sink.topic_modes import (
     options_for,
 )
 from moldau.connect.sql.sink.unfit_values import UNFIT
-from moldau.connect.sql.sink.wrong_copies import STRICT, of_topic
+from moldau.connect.sql.sink.wrong_copies import STRICT, name_in_row, of_topic
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.changes.placeholder import PLACEHOLDER, Placeholder
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.serialization.changes.snapshot_marks import SnapshotMark
 
 logger = logging.getLogger("moldau.connect")
@@ -222,7 +224,7 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
 
     def options_for_copies(self, database: Database) -> SinkOptions:
         """Return the options with which the sink writes captured tables. The sink need not be started."""
-        options = self._sink_options()
+        options = replace(self._sink_options(), copies_keyless=self.keyless_tables == "copy")
         follows = self.follows_declarations and began_with_declarations(database, self.name)
         return options_for(keyed_mode(options), options) if follows else options
 
@@ -277,6 +279,7 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
         options = replace(
             self._sink_options(),
             views=views,
+            repair_command=self._repair_command,
             omits_in_events=self.follows_declarations,
             replica_mode=self.replica_mode,
             reads_json_strings_header=self.reads_types_header is not False,
@@ -313,6 +316,9 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
         self._writer = self._writers[Mode.PLAIN]  # the writer that was used last, which explains an error
         self._batch_writers: dict[str, BatchWriter] = {}  # the writers of the current batch, by topic
         self._keyed_topics: set[str] = set()
+        self._opened_topics: set[str] = set()
+        self._prepared_copies: set[str] = set()  # the topics whose table `prepare_copies` has found
+        self._declared: dict[str, TableDeclaration | None] = {}  # by topic, read only for the messages of wrong copies
         self.keyed_topics = self._keyed_topics
         self._warnings = dict(_WARNINGS)
         self._watch = TargetWatch(self._database, self._writer.rows.wrong, self.name, self.target_check_ms)
@@ -408,6 +414,7 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
         """Take over the assigned partitions, and return their offsets from the target database."""
         self._limit_lock_waits(is_retry=False)
+        self._opened_topics.update(place.topic for place in partitions)
         for writer in self._writers.values():
             writer.gone.open(partitions, self.origins)
         return self._offsets.open(partitions, self.topic_ids, self._check_restart)
@@ -417,18 +424,50 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
 
         A failure only logs a warning.
         """
-
-        def create() -> None:
-            with self._db.transaction():
-                self._writer.rows.create_for(self._options.views[topic])
-
-        try:
+        with self._preparing(topic):
             self._writer = self._writer_for(topic)
-            self._writer.tables.begin_batch()
-            if self._writer.options.creates:
-                self._with_ddl(create)
+            self._create(partial(self._writer.rows.create_for, self._options.views[topic]))
+
+    def prepare_copies(self, topics: Collection[str], is_empty: Callable[[str], bool]) -> None:
+        """Create the copies of empty captured tables, unless settings change their keys or columns."""
+        if not (self._modes and self._copies_by_default and self.find_tables):
+            return
+        writer = self._writers[Mode.COPY]
+        options = writer.options
+        is_changed = options.pk_fields or options.is_written or options.field_types
+        if is_changed or not options.creates or not (topics := {*topics} - self._prepared_copies):
+            return
+        for topic, table in self.find_tables(topics).items():
+            if (name := writer.tables.name_for_declared(topic, table)) is None:
+                continue
+            with self._preparing(topic):
+                with self._db.transaction():
+                    exists = writer.tables.get(name) is not None
+                if exists:
+                    self._prepared_copies.add(topic)
+                elif (table.key or options.copies_keyless) and is_empty(topic):
+                    self._modes.note_copy(topic)
+                    self._writer = writer
+                    self._create(partial(writer.rows.create_copy, name, table))
+
+    def _create(self, create: Callable[[], None]) -> None:
+        """Call a function that creates a table of the current writer, if the settings allow new tables."""
+
+        def attempt() -> None:
+            with self._db.transaction():
+                create()
+
+        self._writer.tables.begin_batch()
+        if self._writer.options.creates:
+            self._with_ddl(attempt)
+
+    @contextmanager
+    def _preparing(self, topic: str) -> Iterator[None]:
+        """Log a failure to create the table of an empty topic."""
+        try:
+            yield
         except (UnusableTable, ValueError, sa.exc.DBAPIError, self._db.driver_error) as error:
-            # Do not raise, because that would stop the other topics too. The sink tries again at the view's first
+            # Do not raise, because that would stop the other topics too. The sink tries again at the topic's first
             # record, and handles a failure as usual then.
             self._writer.tables.forget()
             self._reminders.warn("%s cannot create the table for %s: %s", self.name, topic, _of_driver(error))
@@ -528,6 +567,19 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
         writers = self._writers.values()
         problems = [text for writer in writers for text in writer.revisions.problems.values()]
         return " ".join(filter(None, dict.fromkeys([*(writer.rows.wrong.describe() for writer in writers), *problems])))
+
+    def _repair_command(self, copy: str) -> str:
+        """Return the command that reads a wrong copy's source again, with the names that this task knows."""
+        if self.find_tables and (unknown := self._opened_topics - self._declared.keys()):
+            self._declared |= {**dict.fromkeys(unknown), **self.find_tables(unknown)}
+        commands = []
+        for topic in self._opened_topics:
+            table = self._declared.get(topic)
+            name = self._writer.tables.name_for_declared(self.origins.route(topic), table)
+            if name_in_row(copy) in (name_in_row(of_topic(topic)), name and name_in_row(name)):
+                connector = table.connector if table else ""
+                commands.append(snapshot_command(connector or "NAME", topic))
+        return commands[0] if len(commands) == 1 else snapshot_command()
 
     def check_target(self) -> None:
         if self.is_strict:

@@ -64,7 +64,9 @@ class BatchWriter:
         self.options = self._options = options
         self._warnings = LogLimiter(logger)
         self._placeholder = Placeholder(options.placeholder)
-        wrong = WrongCopies(database, connector, self.counts, is_strict=options.is_strict)
+        wrong = WrongCopies(
+            database, connector, self.counts, is_strict=options.is_strict, command=options.repair_command
+        )
         self.dropped = DroppedCopies(database, self.tables, wrong, connector, self.counts)
         self.rows = RowWriter(database, options, self.tables, wrong, may_round=may_round)
         self.revisions = RevisionColumns(options, self.tables, self.rows.primary_keys)

@@ -67,6 +67,8 @@ class SinkOptions:
     copies_keyless: bool = True  # whether captured tables without a key are copied rather than skipped
     shares_tables: bool = False  # whether the user allows several source tables to write to one target table
     is_strict: bool = False  # whether `moldau.copies.strict` is set
+    # Takes the name of a wrong copy, and returns the command that reads its source table again.
+    repair_command: Callable[[str], str] | None = None
     replaces_nulls: bool = False
     reads_json_strings_header: bool = True
     hides_values: bool = False  # whether errors must not show the values of records

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 import sqlalchemy as sa
 from msgspec import structs
 
+from moldau.client.views.captured_tables import TableDeclaration
 from moldau.connect.change_runs import ChangeRun
 from moldau.connect.converters.types_header import BINARY_HEADER, CAPTURE_HEADER
 from moldau.connect.declared_views import SinkView
@@ -27,6 +28,7 @@ from moldau.connect.records import RowRecords, Schema, SinkRecord, TypedTuples
 from moldau.connect.settings import BadSettings
 from moldau.connect.sql.database import Database, SqlTable, TableName
 from moldau.connect.sql.sink import debezium_types, statement_groups
+from moldau.connect.sql.sink.captured_columns import captured_columns
 from moldau.connect.sql.sink.column_meanings import ColumnMeanings
 from moldau.connect.sql.sink.debezium_types import Reader
 from moldau.connect.sql.sink.envelopes import EventKind, event_kind
@@ -194,6 +196,13 @@ class RowWriter:
         declared = declared_types(options, view, topic)
         if declared and all(map(declared.get, [*declared, *keys])) and self._tables.get(name) is None:
             self._tables.fitted(name, declared, keys, partial(self._with_declared, name, declared, lambda _: {}))
+
+    def create_copy(self, name: TableName, table: TableDeclaration) -> None:
+        """Create the missing copy of a captured table. A column of an unknown type is added with the first record."""
+        types = captured_columns(table, self._db.family)
+        is_enough = types.keys() >= {*(table.key if self._options.evolves else table.columns)}
+        if types and is_enough and self._tables.get(name) is None:
+            self._tables.fitted(name, types, table.key, lambda _: types)
 
     def write_rows(self, records: RowRecords) -> None:
         """Write a batch that is already decoded into tuples, without creating a record for each row.

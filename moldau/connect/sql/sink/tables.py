@@ -13,6 +13,7 @@ from typing import Any
 import sqlalchemy as sa
 from sqlalchemy.types import TypeEngine
 
+from moldau.client.views.captured_tables import TableDeclaration
 from moldau.connect.records import SinkRecord
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.sql.database import Database, SqlTable, TableName
@@ -124,6 +125,14 @@ class TargetTables:
 
         schema, table = (self.identifier(_PLACEHOLDER.sub(replace, pattern)) for pattern in self._formats)
         return TableName(schema or None, table)
+
+    def name_for_declared(self, topic: str, table: TableDeclaration | None) -> TableName | None:
+        """Return the table for a topic that declares this captured table, or None if only a record can name it."""
+        source = None if table is None else {"name": table.prefix, "schema": table.namespace, "table": table.table}
+        try:
+            return self.name_for(topic, source)
+        except ValueError:
+            return None
 
     def identifier(self, name: str) -> str:
         """Return a name as the database stores it. If quoting is off, apply the rules for unquoted names.

@@ -134,6 +134,10 @@ class TopicModes:
             self.known[topic] = mode
         return mode
 
+    def note_copy(self, topic: str) -> None:
+        """Store that a captured topic without records is copied, because the sink is about to create its table."""
+        _store(self._db, self._connector, _marker(topic))
+
     def will_copy(self, topic: str, routed_topic: str) -> bool:
         """Return whether a captured topic without records is copied already, or would get a new table."""
         self._tables.forget()

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 import sqlalchemy as sa
 
@@ -83,11 +83,20 @@ class WrongCopies:
     Each such table has a marker row in the sink's offsets table. `add` and `repaired` run in the sink's transaction.
     """
 
-    def __init__(self, database: Database, connector: str, counts: Counter[str], *, is_strict: bool = True) -> None:
+    def __init__(
+        self,
+        database: Database,
+        connector: str,
+        counts: Counter[str],
+        *,
+        is_strict: bool = True,
+        command: Callable[[str], str] | None = None,
+    ) -> None:
         self._db = database
         self._connector = connector
         self._counts = counts
         self._is_strict = is_strict
+        self._command = command
         self._warnings = LogLimiter(logger)
         self._is_own = sa.and_(OFFSETS.c.connector == connector, OFFSETS.c.topic.startswith(_PREFIX))
         self._may_exist = True
@@ -103,7 +112,7 @@ class WrongCopies:
         if self._is_strict:
             self.mark(table, cause, partition, snapshot)
             return
-        message = _MESSAGES[cause] % (table,)
+        message = self._message(cause, [str(table)])
         advice = new_default_advice(STRICT)
         self._warnings.warn(
             "%s: %s The sink still counts as healthy. %s", self._connector, message, advice, key=message
@@ -116,7 +125,7 @@ class WrongCopies:
         if is_new := self._db.connection.scalar(sa.select(OFFSETS.c.topic).filter_by(**key)) is None:
             self._db.connection.execute(OFFSETS.insert().values(next_offset=0, **key))
             if cause != "merged_keys":  # `key_spellings` warns once, and not for each key.
-                logger.warning("%s: %s", self._connector, _MESSAGES[cause] % (table,))
+                logger.warning("%s: %s", self._connector, self._message(cause, [str(table)]))
         if snapshot is not None:
             is_lower = OFFSETS.c.next_offset < snapshot
             self._db.connection.execute(OFFSETS.update().filter_by(**key).where(is_lower).values(next_offset=snapshot))
@@ -160,7 +169,14 @@ class WrongCopies:
             with self._db.transaction():
                 tables = self.marked()
         self._may_exist = bool(tables)
-        return " ".join(message % ", ".join(tables[cause]) for cause, message in _MESSAGES.items() if cause in tables)
+        return " ".join(self._message(cause, tables[cause]) for cause in _MESSAGES if cause in tables)
+
+    def _message(self, cause: str, tables: Sequence[str]) -> str:
+        """Return the message for copies that are wrong for one cause, with the command that repairs each."""
+        message = _MESSAGES[cause] % ", ".join(tables)
+        if self._command is None:
+            return message
+        return message.replace(snapshot_command(), " and ".join(dict.fromkeys(map(self._command, tables))))
 
     def marked(self) -> dict[str, list[str]]:
         """Return the names of the wrong copies by cause."""

@@ -47,6 +47,18 @@ def test_a_sink_without_settings_is_compared_by_the_declared_key(pair: Pair) -> 
     assert pair.differences() == [("different", 2, "a")]
 
 
+@pytest.mark.parametrize("settings", [{}, UNWRAP])
+def test_a_sink_without_settings_is_compared_for_a_table_without_a_key(pair: Pair, settings: dict[str, str]) -> None:
+    for side in (pair.source, pair.target):
+        side("CREATE TABLE t (n int, a text); INSERT INTO t VALUES (1, 'x'), (1, 'x')")
+    for setting in ("insert.mode", "primary.key.mode", "pk.mode", "delete.enabled"):
+        pair.sink.pop(setting, None)
+    pair.sink |= {"defaults": "0.7", **settings}
+    assert pair.differences() == []
+    pair.source("INSERT INTO t VALUES (1, 'x')")
+    assert pair.differences() == [("missing", 1, "x")]
+
+
 def test_a_source_column_named_deleted_is_an_ordinary_column(pair: Pair) -> None:
     for side in (pair.source, pair.target):
         side("CREATE TABLE t (id int PRIMARY KEY, __deleted text); INSERT INTO t VALUES (1, 'true'), (2, 'false')")

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 import pytest
 from msgspec import structs
 
+from moldau.client.views.captured_tables import TableDeclaration
 from moldau.connect import BadRecords, SinkRecord
 from moldau.connect.converters.types_header import CAPTURE_HEADER
 from moldau.connect.sql.sink.connector import SqlSink
@@ -150,3 +151,28 @@ def test_explicit_settings_win(sqlite, setting, message):
         sink.put(change({"id": 1}))
         sink.put(change({"id": 1, "b": 1}), change({"id": 1}, op="d"))
     assert message in f"{caught.value} {getattr(caught.value, 'reasons', '')}"
+
+
+def find_tables(_topics):
+    return {"t": TableDeclaration("shop", "public", "items", {"id": "BIGINT", "a": "VARCHAR"}, ("id",), connector="db")}
+
+
+@pytest.mark.parametrize("target", ON_ALL, indirect=True)
+def test_empty_table_is_created_from_its_declaration(target):
+    sink = Sink(target)
+    with sink.task() as task:
+        task.find_tables = find_tables
+        task.prepare_copies(["t"], lambda _topic: True)
+    assert target.sql("SELECT id, a FROM t") == []
+    sink.put(change({"id": 1, "a": "x"}, op="c"), change({"id": 1, "a": "y"}))
+    assert target.sql("SELECT id, a FROM t") == [(1, "y")]
+
+
+@pytest.mark.parametrize("target", ["sqlite"], indirect=True)
+@pytest.mark.parametrize(("table_format", "copy"), [("${topic}", "t"), ("${source.table}", "items")])
+def test_wrong_copy_names_its_connector_and_topic(target, table_format, copy):
+    with Sink(target, {"table.name.format": table_format}).task() as task:
+        task.find_tables = find_tables
+        task.open([change({"id": 1}).origin])
+        task.mark_incomplete(copy, 0, 0)
+        assert "run `moldau connector snapshot db t`" in task.differences()
