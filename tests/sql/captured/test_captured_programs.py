@@ -7,6 +7,7 @@ from decimal import Decimal
 import pytest
 
 from moldau.streams import App
+from moldau.streams.errors import TaskFailed
 from moldau.streams.sql.topics.errors import SchemaUnavailable
 
 pytestmark = pytest.mark.external
@@ -55,6 +56,18 @@ def test_a_star_gets_new_columns_only_with_a_new_columns_version(shop):
     program(shop, "SELECT * FROM t", ", columns_version = 2").run(once=True, rebuild=True)
     assert shop.query("FROM shop_view").columns == ["id", "vendor", "price", "extra"]
     assert shop.rows("FROM shop_view ORDER BY id") == shop.run("SELECT * FROM t ORDER BY id")
+
+
+def test_a_name_that_passes_to_another_column_asks_for_a_new_columns_version(shop):
+    query = "SELECT id, seller FROM t"
+    shop.capture(TABLE)
+    program(shop, query).run(once=True)
+    shop.capture("ALTER TABLE t RENAME seller TO vendor", "UPDATE t SET price = 2")
+    shop.capture("ALTER TABLE t RENAME unused TO seller", "UPDATE t SET price = 3")
+    with pytest.raises(TaskFailed, match="raise its option columns_version"):
+        program(shop, query).run(once=True)
+    program(shop, query, ", columns_version = 1").run(once=True, rebuild=True)
+    assert shop.rows("FROM shop_view ORDER BY id") == shop.run(f"{query} ORDER BY id")
 
 
 def test_a_value_that_outgrows_a_pinned_type_is_not_rounded(shop):

@@ -261,10 +261,12 @@ class _EventDecoder:
             declared = self.source.renames
             time = max([record.timestamp + 1, *(rename[2] for rename in declared)])
             renames = [*declared, *((rename.old, rename.new, time) for rename in error.renames)]
+            step = f"Pass renames={renames} to the table. If the column was added later, also give the field a default"
+            if self._form is not None:  # With `renames`, pinned columns would keep the types of the former columns.
+                step = f"If the table omits its columns, raise its option columns_version. Otherwise: {step}"
             raise TaskFailed(
                 f"{self.source.topic}: the column {error.field} had another name or did not exist in earlier events, "
-                f"so older rows lack its values. Pass renames={renames} to the table. If the column was added later, "
-                "also give the field a default. Then run the program with --rebuild"
+                f"so older rows lack its values. {step}. Then run the program with --rebuild"
             ) from None
         except UNREADABLE as error:
             hint = "" if self.source.format in REGISTRY_FORMATS else format_hint(record.value or b"")
