@@ -417,7 +417,9 @@ class TableChanges:
         # A truncate is reported as a snapshot without rows. The snapshot's id is a timestamp. Use it as the time of the
         # truncate, because the record that reports the truncate may have been written much later.
         time = min(mark.id, record.timestamp) if total == 0 else record.timestamp
-        origin = EventOrigin(writer, 0, mark.id, self._partition(record), record.offset, time, (record.timestamp, 0))
+        # A record can have the timestamp of its batch's first record, which is before the events in between.
+        order = max(record.timestamp, mark.id), 0
+        origin = EventOrigin(writer, 0, mark.id, self._partition(record), record.offset, time, order)
         return _message(record, None, SnapshotProgress(origin, counted, total))
 
     def _change(self, record: _Record, writer: int, mark: SnapshotMark | None) -> list[_Record]:

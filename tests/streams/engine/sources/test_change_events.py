@@ -159,6 +159,14 @@ def test_rows_without_a_mark_count_again_after_a_reset_of_the_connector() -> Non
     assert harbour.rows() == {1: "a"}
 
 
+def test_a_truncate_removes_the_rows_of_its_own_batch() -> None:
+    harbour = Harbour("output")
+    event = {"after": {"town": "a"}, "source": {"table": "boats"}, "op": "c", "ts_ms": START + 5}
+    harbour.driver.send("boats", event, key='{"id":0}', at=START + 1, partition=0)
+    harbour.send(1, "d", 0, mark("read"), CARRIER)  # a batch has one timestamp
+    assert harbour.rows() == {}
+
+
 def test_a_field_follows_its_renamed_column() -> None:
     harbour = Harbour("output")
     harbour.send(1, "c", 1, ("moldau.renames", '[["notes","remarks",5]]'), town="a", remarks="!")
