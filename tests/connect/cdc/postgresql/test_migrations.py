@@ -299,6 +299,13 @@ def test_a_rename_inside_a_transaction_is_reported_once_at_its_place(source: Dat
     assert [rename_steps(record) for record in run.records[2:]] == [[], [("a", "c")], [("a", "c")]]
 
 
+def test_a_column_is_not_reported_as_replaced_while_rows_have_its_old_type(source: Database) -> None:
+    run = started(source, PLAIN)
+    source.run(CHANGE, "ALTER TABLE t DROP b, ADD b text", "INSERT INTO t VALUES (4, 0, 'new')")
+    assert [rename_steps(record) for record in run.catch_up()[:2]] == [[], [("b", None)]]
+    assert is_equal(run)
+
+
 def test_a_shift_of_keys_resumes_inside_its_transaction(source: Database) -> None:
     run = started(source, DEFERRABLE, {"max.batch.size": "1", "tombstones.on.delete": "false"})
     source.run("UPDATE t SET id = id + 1")

@@ -96,13 +96,20 @@ def certain_numbers(count: int, earlier: Shape | None, layout: Layout | None, pr
     return None
 
 
-def guessed_numbers(names: Sequence[str], layout: Layout | None, present: Shape | None) -> list[int]:
-    """Guess the numbers of columns from their names in the previous layout and in the current catalog."""
-    now = {column.name: column.number for column in present.columns} if present else {}
+def guessed_numbers(columns: Sequence[RelationColumn], layout: Layout | None, present: Shape | None) -> list[int]:
+    """Guess the numbers of columns from their names in the previous layout and in the current catalog.
+
+    If the catalog has a name with another type, the message is probably from before that column replaced an older one.
+    """
+    names = [column.name for column in columns]
+    types = {column.name: column.type_oid for column in columns}
+    current = present.columns if present else []
+    now = {column.name: column.number for column in current}
+    alike = {column.name: column.number for column in current if column.type_oid == types.get(column.name)}
     before = {name: number for number, name in layout.columns} if layout else {}
     kept = {name: number for name, number in before.items() if number in now.values()}
     numbers: dict[str, int] = {}
-    for candidates in (kept, now, before):
+    for candidates in (kept, alike, before, now):
         for name in names:
             if name not in numbers and name in candidates and candidates[name] not in numbers.values():
                 numbers[name] = candidates[name]

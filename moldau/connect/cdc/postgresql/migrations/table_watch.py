@@ -507,7 +507,7 @@ class TableWatch:
         elif previous is not None and len(previous.columns) == len(names):  # the table no longer exists
             numbers = [number for number, _ in previous.columns]
         is_guessed = numbers is None
-        numbers = numbers or guessed_numbers(names, previous, present)
+        numbers = numbers or guessed_numbers(relation.columns, previous, present)
         if (facts_then := _as_of(facts, dict(zip(numbers, names, strict=True)), previous, present)) is None:
             self.doubt(table, "some of its changes lack the columns of its key")
             return None
