@@ -81,6 +81,12 @@ class RowFitter:
         except ValueError:
             return None
 
+    def add_declared_columns(self, records: Sequence[SinkRecord]) -> None:
+        """Give an existing table the columns in the records' schemas. `fit` adds only those that have a value."""
+        typed = {id(record.value_schema): record for record in records if record.value_schema is not None}
+        if typed and self._table.loaded is not None and self._adds_columns:
+            self._add_columns(list(typed.values()))
+
     def takes_marks(self) -> bool:
         """Return whether the table has the columns for the marks of revisions, or can get them."""
         if self._adds_columns or (self._table.loaded is not None and self._has_marks()):
@@ -118,12 +124,17 @@ class RowFitter:
 
     def _update_schema(self, records: Sequence[SinkRecord]) -> bool:
         """Add the columns that the records need, if that is allowed. Return whether the schema has changed."""
-        if self._adds_columns and self._new_columns(records).found:
-            self._refresh()  # Another task may have added the columns.
-            self._table.add_columns(self._new_columns(records).found)
-        elif not all(map(is_log_record, records)):
+        if not (self._adds_columns and self._add_columns(records)) and not all(map(is_log_record, records)):
             self._refresh()  # Before records are rejected, see whether a user has changed the table for them.
         return self._table.current.schema().schema_id != self._schema_id
+
+    def _add_columns(self, records: Sequence[SinkRecord]) -> bool:
+        """Add the columns that the table lacks for these records, and return whether it lacked any."""
+        if not self._new_columns(records).found:
+            return False
+        self._refresh()  # Another task may have added the columns.
+        self._table.add_columns(self._new_columns(records).found)
+        return True
 
     def _refresh(self) -> None:
         """Load the table again. If its columns were renamed, the batch has outdated names and must be repeated."""

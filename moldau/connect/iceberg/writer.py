@@ -147,6 +147,8 @@ class TableWriter:
                 with suppress(ValueError):  # `prepared` rejects a record with a damaged header.
                     self._target.follow_renames(record, declaration_of(record).renames)
         prepared = lake.prepared(records)
+        if lake.keeps_history(records[0].origin.topic):
+            self._fitter.add_declared_columns(list(prepared.values()))
         try:
             self._add_rows(list(prepared.values()), has_corrections=has_corrections)
         except BadRecords as bad:

@@ -27,7 +27,7 @@ RENAME = ["a", "b", 1]
 DROP = ["b", None, 2]
 
 
-def change(offset: int, row: dict[str, str], *renames: Any, partition: int = 0, at_ms: int = 0) -> SinkRecord:
+def change(offset: int, row: dict[str, Any], *renames: Any, partition: int = 0, at_ms: int = 0) -> SinkRecord:
     fields = Schema("struct", True, fields=dict.fromkeys(row, Schema("string")))
     source = Schema("struct", fields={"connector": Schema("string")})
     schema = Schema("struct", fields={"op": Schema("string"), "after": fields, "source": source})
@@ -46,6 +46,12 @@ def test_whole_numbers_keep_later_fractions_and_ids_keep_their_digits(lake: Lake
     drain(sink, records_of(values[:1]))
     drain(sink, records_of(values[1:], 1))
     assert lake.rows() == values
+
+
+def test_a_history_gets_a_new_column_before_it_has_a_value(lake: Lake) -> None:
+    drain(lake.sink(STABLE), [change(0, {"a": "x"})])
+    drain(lake.sink(STABLE), [change(1, {"a": "y", "b": None})])
+    assert afters(lake) == [{"a": "x", "b": None}, {"a": "y", "b": None}]
 
 
 def test_a_table_is_created_unasked_and_only_such_a_table_gets_columns(lake: Lake) -> None:
