@@ -43,6 +43,7 @@ class ProgramContext:
         self.registry = RegistryGate(plan, connection, stopping, wait_s)
         self.origins = OriginPublisher(self.connection, plan.app, OutputOrigins(plan).derivations_of)
         self.directory = self.options.directory(plan.app, tenant=self.connection.tenant)
+        self.incomplete = IncompleteTables(plan, self.connection, self.options.incomplete_tables)
 
 
 class WorkerContext(ProgramContext):
@@ -58,5 +59,4 @@ class WorkerContext(ProgramContext):
         )
         self.tracer = tracer_from_environment(plan.app)
         self.refusals = RejectedRecords()
-        self.incomplete = IncompleteTables(plan, self.connection, self.options.incomplete_tables)
         self.timeout = TransactionTimeout(self.connection.settings, stages=len(plan.stages) + len(plan.direct_views))

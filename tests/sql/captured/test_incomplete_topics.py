@@ -35,12 +35,12 @@ def expire(shop) -> None:
         deleted.result()
 
 
-def run_view(shop, policy: str) -> list[tuple]:
+def run_view(shop, policy: str, largest: str = "max(body)", *, rebuild: bool = False) -> list[tuple]:
     settings = {"state.dir": str(shop.rig.input.parent / "state"), INCOMPLETE_TABLES: policy}
     app = App(f"app-{shop.prefix}", bootstrap_servers=shop.rig.connection.bootstrap, settings=settings)
     app.sql(f"""CREATE TABLE t WITH (topic = '{shop.topic}', changes = 'debezium');
-        CREATE MATERIALIZED VIEW {shop.prefix}_view AS SELECT count(*) AS c, sum(n) AS s, max(body) AS b FROM t""")
-    app.run(once=True)
+        CREATE MATERIALIZED VIEW {shop.prefix}_view AS SELECT count(*) AS c, sum(n) AS s, {largest} AS b FROM t""")
+    app.run(once=True, rebuild=rebuild)
     return shop.rows("SELECT c, s FROM shop_view")
 
 
@@ -92,6 +92,15 @@ def test_a_new_view_and_replica_stop_until_a_snapshot_has_all_rows(shop):
     shop.capture(UPDATE.replace("2", "3"))
     assert run_view(shop, "stop") == shop.run(TOTALS + "t")
     assert not shop.rig.once(replica(shop, "stop")).trace
+
+
+def test_a_rebuild_skips_an_update_whose_row_only_a_later_snapshot_has(shop):
+    shop.capture(TABLE)
+    expire(shop)
+    shop.capture(UPDATE)
+    shop.capture(SNAPSHOT)
+    run_view(shop, "stop", "max(id)")
+    assert run_view(shop, "stop", rebuild=True) == shop.run(TOTALS + "t")
 
 
 @pytest.mark.old_defaults

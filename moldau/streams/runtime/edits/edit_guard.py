@@ -195,9 +195,12 @@ class EditGuard:
         self._storage = ClusterStorage(self._program, cluster)
         self._is_recorded = False
         registry.formats.topic_exists = self._route_check()
+        snapshots = self._program.incomplete.finished_snapshots
         return ReplayResources(
             registry.formats,
-            lambda: EngineClock(time.time_ns() // 1_000_000, user_loop=user_loop, size_limit=limit),
+            lambda: EngineClock(
+                time.time_ns() // 1_000_000, user_loop=user_loop, size_limit=limit, finished_snapshots=snapshots
+            ),
             options.memory_bytes,
             self._program.directory,
             checkpoint_s=options.rebuild_checkpoint_ms / 1000,
