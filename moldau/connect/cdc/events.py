@@ -28,9 +28,11 @@ from moldau.connect.records import Schema, SourceRecord
 from moldau.connect.source_texts import InexactRow, header_form
 from moldau.core.base.errors import ConfigError
 from moldau.serialization.changes.headers import TEXTS_HEADER
+from moldau.serialization.changes.placeholder import PLACEHOLDER, SUPERSEDED, Placeholder
 from moldau.serialization.changes.snapshot_marks import SNAPSHOT_HEADER, SnapshotMark
 from moldau.serialization.repeated_records import CARRIER
 
+_PLACEHOLDER = Placeholder(PLACEHOLDER)
 Row = Sequence[Any]  # a value for each of a table's columns, as its schema describes it
 Source = Mapping[str, Any]
 
@@ -187,7 +189,11 @@ class TableEvents:
             deleted = self.delete(before, source, self._key_header("newkey", key))
             if "c" in self._skipped:
                 return deleted
-            return [*deleted, self._record("c", key, None, after, source, self._key_header("oldkey", old))]
+            created = self._record("c", key, None, after, source, self._key_header("oldkey", old))
+            lacks_values = _PLACEHOLDER.fields(created.value["after"])
+            if lacks_values and deleted and self._connector.reread_obstacle(self.table) is None:
+                created = structs.replace(created, headers=(*created.headers, SUPERSEDED))
+            return [*deleted, created]
         if "u" in self._skipped:
             return []
         if self._skips_unchanged and before is not None and self._is_unchanged(before, after):

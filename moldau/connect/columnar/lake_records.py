@@ -47,6 +47,7 @@ from moldau.connect.transforms.debezium.new_record_state import ExtractNewRecord
 from moldau.connect.transforms.kafka.structure import ExtractField, Flatten
 from moldau.connect.transforms.schemas import SchemaCache
 from moldau.core.base.defaults import new_default_advice
+from moldau.serialization.changes.placeholder import SUPERSEDED
 from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.serialization.changes.snapshot_marks import find_mark
 from moldau.serialization.changes.wrappers import ENVELOPE_FIELDS, is_table_change
@@ -256,7 +257,7 @@ class LakeRecords:
         if unchanged and value.get("after") and self._takes_unchanged(record, _AFTER, unchanged):
             value["after"] = value["after"] | dict.fromkeys(unchanged)
             value[UNCHANGED] = dict.fromkeys(unchanged, True)
-            if value["op"] != "u":
+            if value["op"] != "u" and SUPERSEDED not in record.headers:
                 self._report(_LOST_VALUE.format(topic))
         elif topic in self._had_unchanged:
             value[UNCHANGED] = None

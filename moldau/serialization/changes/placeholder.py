@@ -11,6 +11,9 @@ from typing import Any
 import msgspec
 
 PLACEHOLDER = "__debezium_unavailable_value"
+# This header marks the new row of a key change that has a placeholder, because capture could no longer find the row.
+# A later record removes or replaces the row, so a reader can continue without the value.
+SUPERSEDED = ("moldau.superseded", b"true")
 
 
 class Placeholder:

@@ -9,6 +9,7 @@ import pytest
 from moldau.streams import App
 from moldau.streams.errors import TaskFailed
 from moldau.streams.sql.topics.errors import SchemaUnavailable
+from tests.sql.captured.shop import LARGE_TEXT
 
 pytestmark = pytest.mark.external
 
@@ -68,6 +69,13 @@ def test_a_name_that_passes_to_another_column_asks_for_a_new_columns_version(sho
         program(shop, query).run(once=True)
     program(shop, query, ", columns_version = 1").run(once=True, rebuild=True)
     assert shop.rows("FROM shop_view ORDER BY id") == shop.run(f"{query} ORDER BY id")
+
+
+def test_a_large_row_that_moves_twice_before_capture_sees_it_does_not_stop_a_program(shop):
+    shop.capture(f"CREATE TABLE t (id int PRIMARY KEY, n int, body text); INSERT INTO t VALUES (1, 0, {LARGE_TEXT})")
+    shop.capture("UPDATE t SET id = 2", "UPDATE t SET n = 1", "UPDATE t SET id = 3")
+    program(shop, "SELECT * FROM t").run(once=True)
+    assert shop.rows("FROM shop_view") == shop.run("SELECT * FROM t")
 
 
 def test_a_value_that_outgrows_a_pinned_type_is_not_rounded(shop):

@@ -26,6 +26,7 @@ from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.changes.events import ChangeEvent, ChangeEventReader, RowHeaders
 from moldau.serialization.changes.headers import WRITER_HEADER
 from moldau.serialization.changes.payloads import CACHED_SCHEMAS, UNREADABLE
+from moldau.serialization.changes.placeholder import SUPERSEDED
 from moldau.serialization.changes.renames import ColumnReplaced
 from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.serialization.changes.snapshot_marks import SnapshotMark, SnapshotState, find_mark
@@ -443,6 +444,8 @@ class TableChanges:
                 "the change event has no key. Give its table a primary key, set the connector's message.key.columns, "
                 "or read the topic with app.stream",
             )
+        if event.unchanged and SUPERSEDED in unpack_headers(record.cell):
+            event = event._replace(unchanged=())  # The values are null until the row is removed or replaced.
         if event.row is not None and not event.unchanged:
             self._check(event.row)  # check now, while the original record is available for a dead letter
         return [_message(record, key, RowChange(origin, event.row, tuple(event.unchanged), event.is_read and not mark))]
