@@ -73,7 +73,7 @@ class ConnectRig:
     def values(self, topic: str = "lines") -> list[bytes | None]:
         with BulkReader(self.connection) as reader:
             (end,) = reader.offsets([(topic, 0)], -1).values()
-            reader.seek({(topic, 0): 0})
+            reader.seek(reader.offsets([(topic, 0)], -2))
             found: list[bytes | None] = []
             while reader.positions[topic, 0] < end:
                 found += [record.value for part in reader.read(1.0) for record in part.records()]

@@ -12,6 +12,7 @@ import duckdb
 import pytest
 from obstore.store import MemoryStore
 
+from moldau.connect.runtime.tasks import WorkerTask
 from tests.support.apps import s3_memory
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.iceberg_lake import Lake
@@ -34,8 +35,12 @@ class History:
 
     def copy(self, rig: ConnectRig, topic: str, settings: Mapping[str, str] = {}) -> Any:
         """Run the sink until it has all records, and return its failure."""
+        return self.run(rig, topic, settings).failure
+
+    def run(self, rig: ConnectRig, topic: str, settings: Mapping[str, str] = {}) -> WorkerTask:
+        """Run the sink until it has all records, and return its task."""
         target = {"connector.class": "IcebergSink", **self.lake.settings} if self.lake else _PARQUET
-        return rig.once({"name": self._folder.name, "topics": topic, "defaults": "0.7", **target, **settings}).failure
+        return rig.once({"name": self._folder.name, "topics": topic, "defaults": "0.7", **target, **settings})
 
     def query(self, sql: str) -> list[dict[str, Any]]:
         """Run a query on the table `history`."""

@@ -77,9 +77,9 @@ def converter_settings(registry: str, chance: Random) -> dict[str, str]:
 
 
 class Pipeline:
-    """`settings` has those of the connectors `capture` and `sink`."""
+    """`settings` has those of the connectors, such as `capture` and `sink`. `worker` extends the worker's file."""
 
-    def __init__(self, directory: Path, bootstrap: str, settings: dict[str, dict[str, str]]) -> None:
+    def __init__(self, directory: Path, bootstrap: str, settings: dict[str, dict[str, str]], worker: str = "") -> None:
         self.settings = settings
         self.log = directory / "worker.log"
         self._directory = directory
@@ -95,7 +95,7 @@ class Pipeline:
             bootstrap,
             str(directory / "w.properties"),
         ]
-        (directory / "w.properties").write_text(f"listeners={self._url}\n{_WORKER}")
+        (directory / "w.properties").write_text(f"listeners={self._url}\n{_WORKER}{worker}")
         self._process: subprocess.Popen[bytes] | None = None
 
     def _run(self, *arguments: str) -> subprocess.Popen[bytes]:
@@ -138,6 +138,12 @@ class Pipeline:
         )
         with urllib.request.urlopen(request, timeout=120) as response:
             return json.loads(response.read() or "null")
+
+    def command(self, *arguments: str) -> None:
+        """Run `moldau connector` with these arguments. It must succeed."""
+        command = [sys.executable, "-m", "moldau", "connector", *arguments, "--connect", self._url]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+        assert done.returncode == 0, done.stdout + done.stderr
 
     def add_partition(self, topic: str) -> None:
         admin = AdminClient({"bootstrap.servers": self._bootstrap})

@@ -86,6 +86,22 @@ class Statements:
             statements += chance.choices(choices, [4, 4, 2, 1])
         return ["BEGIN", *statements, "ROLLBACK" if chance.random() < 0.1 else "COMMIT"]
 
+    def enlarge(self, table: Table) -> list[str]:
+        """Gives some rows a value that PostgreSQL leaves out of their later updates."""
+        texts = [column.name for column in table.others if column.type == "text"]
+        some = f"{table.key[0]} % 2 = {self.chance.randrange(2)}"
+        large = self.chance.randbytes(4000).hex()
+        return [f"UPDATE {table.name} SET {name} = '{large}' WHERE {some}" for name in texts[:1]]
+
+    def move(self, table: Table) -> list[str]:
+        """Gives an existing row a key that is free."""
+        key = table.key[0]
+        used = sorted(value for (value,) in self.database.run(f"SELECT {key} FROM {table.name}"))
+        free = [value for value in range(KEYS) if value not in used]
+        if not (used and free):
+            return []
+        return [f"UPDATE {table.name} SET {key} = {self.chance.choice(free)} WHERE {key} = {self.chance.choice(used)}"]
+
     def migration(self) -> tuple[str, list[str]]:
         """The kind of a migration, and its statements."""
         of_any = [self.add_column, self.drop_column, self.rename_column, self.widen, self.rewrite, self.truncate]
