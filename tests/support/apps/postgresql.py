@@ -106,7 +106,9 @@ class PostgreSQL:
             with contextlib.suppress(ProcessLookupError):
                 signal.pidfd_send_signal(child, signal.SIGKILL)
         for child in children:  # a new server refuses shared memory that one of them still holds
-            select.select([child], [], [], 60)
+            ended = select.poll()  # select() rejects descriptors from 1024 on
+            ended.register(child, select.POLLIN)
+            ended.poll(60_000)
             os.close(child)
         self._process.kill()
         self._process.wait(60)

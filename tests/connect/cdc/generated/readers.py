@@ -5,6 +5,7 @@ The replica runs in the worker. A lake or a view starts for each comparison, rea
 
 from __future__ import annotations
 
+import gc
 import re
 from collections.abc import Mapping
 from contextlib import ExitStack
@@ -210,6 +211,8 @@ class View(Reader):
         except (IncompleteTable, TaskFailed, HistoryMissing) as error:
             self.message = str(error)
             return []
+        finally:
+            gc.unfreeze()  # A program freezes its objects, so each run would leave its clients' descriptors open.
         self.message = ""
         self._needs_rebuild = False
         with sql.Database(connection, limits=sql.Limits(threads=1), views_as_tables=True) as database:
