@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import gc
 import re
+from abc import abstractmethod
 from collections.abc import Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -82,9 +83,9 @@ class Reader(ExitStack):
         self.name = name
         self.message = ""
 
+    @abstractmethod
     def read(self) -> Rows:
         """Return the reader's rows, and update `message`."""
-        raise NotImplementedError
 
     def places(self, column: str, names: list[str]) -> list[str] | None:
         """Return those of the reader's columns that may hold a column of the source, or None if it need not have it."""
