@@ -43,6 +43,7 @@ def test_a_copy_in_mysql_has_zero_dates_early_years_and_large_numbers(pair_of: P
 def test_a_signed_column_is_widened_for_a_large_unsigned_number(pair_of: PairOf, target: str) -> None:
     pair = pair_of("mariadb", target)
     pair.source("CREATE TABLE t (id int PRIMARY KEY, n bigint unsigned)", "INSERT INTO t VALUES (1, 5), (2, ~0)")
+    pair.sink["auto.evolve"] = "false"
     with pytest.raises(BadRecords, match=r"column n .* narrower"):
         pair.copy()
     pair.sink["auto.evolve"] = "true"

@@ -74,7 +74,10 @@ def test_each_copy_whose_source_lost_its_key_is_reported_until_a_snapshot(target
         stack.callback((sink := copy.task()).stop)
         assert sink.differences() == ""
         copy.send(sink, *(keyless("c", {"id": 2}, topic=topic, headers=[AWAITS_SNAPSHOT]) for topic in "tu"))
-        assert "of t, u is wrong: the source has lost its key" in sink.differences() == differences(copy)
+        report, command, tables = sink.differences().partition("`moldau connector snapshot NAME ")
+        assert "of t, u is wrong: the source has lost its key" in report
+        assert tables == "t` and `moldau connector snapshot NAME u`."
+        assert differences(copy) == f"{report}{command}TABLE`."  # A new task has not seen these topics.
         copy.put(change({"id": 2}, op="r", at=5, headers=[LAST]))  # by another task
         assert "of u is wrong" in sink.differences()
         sink.change_offsets(None)

@@ -9,10 +9,12 @@ from types import SimpleNamespace
 import pytest
 
 from moldau.client.config import Connection
-from moldau.console.monitoring.program_tables import _topic_mask
+from moldau.console.monitoring.program_tables import _TableMasks
 from moldau.console.site import ConsoleOptions
 from moldau.core.protocol.event_records import RECEIPT_PREFIX
 from moldau.serialization.masks import rules as masking
+from moldau.serialization.masks.origin_logins import OriginLogin
+from moldau.serialization.masks.resolver import MaskResolver
 from moldau.serialization.registry_client import RegistryClient, RegistryUnreachable
 from moldau.serialization.schemas import parse
 from moldau.serialization.wire_format import prefix
@@ -132,6 +134,7 @@ def test_the_mask_for_a_programs_input_has_both_names_of_a_renamed_column(topics
     (tmp_path / "rules").write_text(f"[[mask]]\ntopics = ['*']\nvalue = ['{name}']")
     options = ConsoleOptions(masking=masking.read(str(tmp_path / "rules")))
     login = SimpleNamespace(connection=Connection(topics.bootstrap, {}))
-    context = SimpleNamespace(options=options, login=login, registry=None, mask_of=options.masking.of)
-    assert sorted(_topic_mask(context, topic).value[0].fields) == [("email",), ("mail",)]
-    assert _topic_mask(context, "missing") == options.masking.of("missing")
+    resolver = MaskResolver(options.masking, OriginLogin(login.connection))
+    topic_mask = _TableMasks(SimpleNamespace(options=options, login=login, registry=None, masks=resolver))._topic_mask
+    assert sorted(topic_mask(topic).value[0].fields) == [("email",), ("mail",)]
+    assert topic_mask("missing") == options.masking.of("missing")
