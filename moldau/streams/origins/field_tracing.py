@@ -192,7 +192,7 @@ def _input_parts(step: Step, name: str, inputs: list[ValueType]) -> Iterable[Rea
         return _key_parts(step)
     if name == HEADERS and isinstance(what, AggregationNode):
         return []
-    if name in (OTHER_FIELDS, _ANY_FIELD) and isinstance(what, SelectNode):
+    if name in (OTHER_FIELDS, _ANY_FIELD) and type(what) is SelectNode:
         return _unlisted_parts(what, name)
     if name.startswith(MARK) and name not in (OTHER_FIELDS, _ANY_FIELD):
         return [name]

@@ -538,6 +538,9 @@ class SinkTask:
         topics = self._incomplete.unexamined(self._task.held.paused)
         if topics and isinstance(self._sink, ReplicaSink):
             self._delivery.await_in_flight()
+            # The check may end this run. The other topics' records would then be stored, but never counted.
+            if self._uncommitted_topics() and not self._commit(draining=True):
+                return
             self._incomplete.check_idle(self._sink, topics)
             self._commit_due_s = 0.0  # the next commit puts a wrong replica into the status
 
