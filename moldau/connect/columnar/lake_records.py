@@ -9,17 +9,17 @@ Their values get the declared types. In a *history*, they also get the fields fr
     moldau_snapshot_done  whether that snapshot is complete, so that rows with an earlier time are gone
     moldau_unchanged      true for each large value that an update did not send; the value itself is null
 
-A column keeps its first type. If a captured field gets another type, its values go to the column `NAME__TYPE`.
+A column keeps its type. If a captured field gets another type, its values go to the column `NAME__TYPE`.
 """
 
 from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Collection, Container, Hashable, Mapping, Sequence
+from collections.abc import Collection, Container, Hashable, Iterable, Mapping, Sequence
 from datetime import date
 from itertools import filterfalse
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from msgspec import structs
 
@@ -59,6 +59,7 @@ logger = logging.getLogger("moldau.connect")
 Names = tuple[tuple[str, str], ...]  # pairs of a field's name in a record, and the name of its column
 
 STABLE_COLUMNS = "moldau.stable.columns"
+ACCEPTED_COLUMNS = "moldau.accepted.columns"
 OFFSET = "moldau_offset"
 ROW_PARTS = ("before", "after", "moldau_unchanged")  # the fields of a change event that have a field for each column
 WHOLE_FIELDS = frozenset({OFFSET, "moldau_snapshot", REVISION_FIELD})  # They are integers even without a schema.
@@ -84,11 +85,28 @@ _PLACEHOLDER = (
     "The copy of {} has placeholders for large values of {!r:.200} that an update did not change. Make that column "
     f"optional and let the sink add the column {UNCHANGED}, or give the source table REPLICA IDENTITY FULL."
 )
-_RETYPED = "the column %.200r of %s keeps its first type, %s, so values of its other type are in the column %.200r"
+_RETYPED = "the column %.200r of %s has the type %s, so values of its other type are in the column %.200r"
 _LOST_VALUE = (
     "The history of {} lacks a large value of a row whose key changed. Give the source table REPLICA IDENTITY FULL, "
     f"and run {snapshot_command()}."
 )
+
+
+class TypedColumn(NamedTuple):
+    """The column of a captured field. `label` is the field's type, and `named_label` that of the column `name`."""
+
+    name: str
+    label: str
+    named_label: str
+
+    @property
+    def is_retyped(self) -> bool:
+        return self.label != self.named_label
+
+    @property
+    def place(self) -> str:
+        """The column that gets the field's values."""
+        return f"{self.name}__{self.label}" if self.is_retyped else self.name
 
 
 class LakeTarget(Protocol):
@@ -223,20 +241,32 @@ class LakeRecords:
         return self._retyped.get(record.value_schema, topic, row, names, self._target.version(topic))
 
     def _retyped_names(self, schema: Schema, topic: str, row: Path, names: Names, _version: Hashable) -> Names:
+        columns = dict(names)
+        for name, column in self._typed_columns(schema, topic, row, names).items():
+            columns[name] = column.place
+            if column.is_retyped and (topic, column.place) not in self._retyped_columns:
+                self._retyped_columns.add((topic, column.place))
+                logger.warning(_RETYPED, column.name, topic, column.named_label, column.place)
+        return tuple((name, column) for name, column in columns.items() if name != column)
+
+    def typed_columns(self, record: SinkRecord) -> list[TypedColumn]:
+        """Return the columns of a captured row that can have several types. `prepared` must have accepted the row."""
+        topic = record.origin.topic
+        declared = declaration_of(record, self.views)
+        is_event = is_table_change(record.value)
+        if not declared.is_captured or record.value_schema is None or (is_event and not self.keeps_history(topic)):
+            return []
+        row, names = (_AFTER, self._target.names(record, declared.renames)) if is_event else ((), ())
+        return list(self._typed_columns(record.value_schema, topic, row, names).values())
+
+    def _typed_columns(self, schema: Schema, topic: str, row: Path, names: Names) -> dict[str, TypedColumn]:
         if not self._target.owns_columns(topic):
-            return names
+            return {}
         fields = (schema.fields.get(row[0], _NO_FIELDS) if row else schema).fields
         columns = {name: name for name in fields} | dict(names)
         labels = {columns[name]: type_label(field) for name, field in fields.items()}
         first = self._target.first_types(topic, row, labels)
-        for name in fields:
-            column = columns[name]
-            if first[column] != labels[column]:
-                columns[name] = f"{column}__{labels[column]}"
-                if (topic, columns[name]) not in self._retyped_columns:
-                    self._retyped_columns.add((topic, columns[name]))
-                    logger.warning(_RETYPED, column, topic, first[column], columns[name])
-        return tuple((name, column) for name, column in columns.items() if name != column)
+        return {name: TypedColumn(columns[name], labels[columns[name]], first[columns[name]]) for name in fields}
 
     def _texts(self, record: SinkRecord, row: Path, names: Names) -> dict[Path, str]:
         """Return the database's text for each value of a row that is only a substitute, by the path of its column."""
@@ -378,6 +408,17 @@ class CaptureWarning:
                 self._connector,
                 new_default_advice(STABLE_COLUMNS),
             )
+
+
+def split_problem(columns: Iterable[str], accepted: Container[str]) -> str:
+    """Return a status for the columns `NAME__SUFFIX` that have values of NAME, or "" if the user accepts them all."""
+    if not (names := sorted({name for name in columns if name not in accepted})):
+        return ""
+    places = ", ".join(f"{name.rpartition('__')[0]} are in {name}" for name in names)
+    return (
+        f"After a migration, values of {places}, so queries for the first name get null. "
+        f"Read both columns, and add {','.join(names)} to {ACCEPTED_COLUMNS}."
+    )
 
 
 def starts_with_change(records: Sequence[SinkRecord]) -> bool:

@@ -27,7 +27,7 @@ from moldau.connect.runtime.sink.declarations import DeclaredRename
 from moldau.core.base.errors import ConfigError
 
 _PROPERTY = "moldau.rename."
-_DROPPED = "moldau_dropped_"
+DROPPED = "moldau_dropped_"
 
 
 class Step(NamedTuple):
@@ -64,7 +64,7 @@ def missing_steps(steps: Sequence[Step], record: SinkRecord, renames: Sequence[D
     missing = []
     for position, rename in enumerate(renames):
         if rename not in known:
-            free = (f"{_DROPPED}{rename.old}{f'_{number}' * (number > 1)}" for number in count(1))
+            free = (f"{DROPPED}{rename.old}{f'_{number}' * (number > 1)}" for number in count(1))
             column = rename.new or next(name for name in free if name not in taken)
             taken.add(column)
             missing.append(Step(seen_ms, position, topic, *rename, column))

@@ -19,6 +19,7 @@ from moldau.connect.columnar.values import UNFIT, unfit_json
 from moldau.connect.connector import BadRecords
 from moldau.connect.iceberg.new_columns import NewColumns, declared_type
 from moldau.connect.iceberg.renames import stored_steps
+from moldau.connect.iceberg.retyped_columns import TYPES_SNAPSHOT
 from moldau.connect.iceberg.settings import CREATED, TIME_TRANSFORMS, IcebergSettings
 from moldau.connect.iceberg.table import SinkTable
 from moldau.connect.iceberg.values import (
@@ -138,9 +139,10 @@ class RowFitter:
 
     def _refresh(self) -> None:
         """Load the table again. If its columns were renamed, the batch has outdated names and must be repeated."""
-        steps = stored_steps(self._table.current.properties)
+        before = self._table.current.properties
         self._table.refresh()
-        if stored_steps(self._table.current.properties) != steps:
+        after = self._table.current.properties
+        if stored_steps(after) != stored_steps(before) or after.get(TYPES_SNAPSHOT) != before.get(TYPES_SNAPSHOT):
             raise TargetUnavailable(f"another task has renamed a column of table {self._settings.table_name}", 0)
 
     def _new_columns(self, records: Sequence[SinkRecord]) -> NewColumns:

@@ -119,6 +119,13 @@ class IcebergSettings(Connector):
         doc="Whether new columns get the types that captured tables and views declare, and `double` for other whole "
         "numbers. A new table for such a topic is then a history, from which a query gets the current rows.",
     )
+    accepted_columns = Setting(
+        "moldau.accepted.columns",
+        list[str],
+        [],
+        doc="The columns, such as `price__decimal4`, that your queries read after a migration of a captured table has "
+        "moved values there. Any other such column degrades the connector.",
+    )
     commit_ms = Setting(
         "iceberg.control.commit.interval-ms", int, 300_000, least=1, doc="The longest that a record is buffered."
     )

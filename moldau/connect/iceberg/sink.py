@@ -75,7 +75,11 @@ class IcebergSink(IcebergSettings, BatchingSink, FingerprintingSink, LakeSink):
         return {place: progress.last for place, progress in self._writer.progress.items() if progress.last}
 
     def differences(self) -> str:
-        return self._writer.revision_problem or (self.lake.problem if self.lake else "")
+        return (
+            self._writer.revision_problem
+            or (self.lake.problem if self.lake else "")
+            or self._writer.find_type_problem()
+        )
 
     def takes_repeated_rows(self, topic: str) -> bool:
         return self.lake is not None and self.lake.keeps_history(topic)

@@ -13,13 +13,14 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from moldau.connect.batching import TargetUnavailable
-from moldau.connect.columnar.lake_records import CaptureWarning, LakeRecords
+from moldau.connect.columnar.lake_records import CaptureWarning, LakeRecords, split_problem
 from moldau.connect.columnar.records import ColumnRecords
 from moldau.connect.connector import BadRecords
 from moldau.connect.fingerprinting import LOST, LastRecord
 from moldau.connect.iceberg.buffer import RowBuffer
 from moldau.connect.iceberg.positions import Position, Positions
 from moldau.connect.iceberg.renames import as_properties, missing_steps
+from moldau.connect.iceberg.retyped_columns import RetypedColumns, samples, split_columns
 from moldau.connect.iceberg.rows import RowFitter
 from moldau.connect.iceberg.settings import IcebergSettings
 from moldau.connect.iceberg.table import Commit, SinkTable, TableChanged, translated_errors
@@ -29,6 +30,8 @@ from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.connect.revision_marks import RETRACTED_FIELD, REVISION_FIELD, SKIPPED_REVISIONS, needs_marks
 from moldau.connect.runtime.sink.declarations import declaration_of
 from moldau.connect.transforms.data import parsed
+from moldau.core.base.errors import MoldauError
+from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.serialization.changes.snapshot_marks import RENAMES_HEADER
 from moldau.serialization.retractions import has_correction, has_retraction, is_retraction
 
@@ -65,6 +68,7 @@ class TableWriter:
         self._fitter = RowFitter(self._table, settings)
         self._target = TableTarget(self._table, settings)
         self.lake = LakeRecords(self._target, settings.counts) if settings.stable_columns else None
+        self._retyped = RetypedColumns(self._table, self.lake) if self.lake else None
         self._capture_warning = CaptureWarning(settings.name)
         self._topic_ids: Mapping[str, str] = {}
         self._expiry_due_s = 0.0
@@ -146,9 +150,9 @@ class TableWriter:
             for record in sorted(reporters.values(), key=lambda each: each.timestamp) if self._table.loaded else ():
                 with suppress(ValueError):  # `prepared` rejects a record with a damaged header.
                     self._target.follow_renames(record, declaration_of(record).renames)
-        prepared = lake.prepared(records)
-        if lake.keeps_history(records[0].origin.topic):
-            self._fitter.add_declared_columns(list(prepared.values()))
+        prepared = self._prepared(lake, records)
+        if self._follow_types(lake, records, prepared):
+            prepared = self._prepared(lake, records)
         try:
             self._add_rows(list(prepared.values()), has_corrections=has_corrections)
         except BadRecords as bad:
@@ -156,6 +160,44 @@ class TableWriter:
                 raise TargetUnavailable(f"another task has added a column to table {self._name}", 0) from None
             indexes = list(prepared)
             raise BadRecords({indexes[index]: why for index, why in bad.reasons.items()}) from None
+
+    def _prepared(self, lake: LakeRecords, records: Sequence[SinkRecord]) -> dict[int, SinkRecord]:
+        """Return the records to store, by their index, and give a history their columns."""
+        prepared = lake.prepared(records)
+        if lake.keeps_history(records[0].origin.topic):
+            self._fitter.add_declared_columns(list(prepared.values()))
+        return prepared
+
+    def _follow_types(self, lake: LakeRecords, records: Sequence[SinkRecord], prepared: dict[int, SinkRecord]) -> bool:
+        """Store in the table what the records show about changed types. Return whether they must be prepared again."""
+        assert self._retyped is not None
+        kinds = samples([records[index] for index in prepared])
+        if self._table.loaded is None and any(lake.typed_columns(record) for record in kinds):
+            self._fitter.create([record for record in prepared.values() if isinstance(record.value, dict)])
+        if self._table.loaded is None or not self._retyped.is_outdated(kinds):
+            return False
+        self._table.refresh()  # Another task may have made the changes.
+        self._target.update()
+        self._prepared(lake, kinds)
+        for _ in range(2):  # Names come first, because they decide which values are in a column `NAME__TYPE`.
+            self._target.update()
+            self._retyped.follow(kinds)
+        self._target.update()
+        return True
+
+    def find_type_problem(self) -> str:
+        """Return why a column may lack current values, or "" if none does."""
+        if self._type_problem():
+            with suppress(MoldauError), translated_errors(self._name):  # The next commit reports an outage.
+                self._table.refresh()  # Another task may have read the end of a snapshot.
+        return self._type_problem()
+
+    def _type_problem(self) -> str:
+        columns = split_columns(self._table.loaded.properties) if self._table.loaded else ()
+        problem = split_problem(columns, self._settings.accepted_columns)
+        if problem and self.lake is not None and self.lake.keeps_envelopes:
+            return f"{problem} Or run {snapshot_command()}, after which the newest type has the name."
+        return problem
 
     def _create_before_renames(self, lake: LakeRecords, records: Sequence[SinkRecord]) -> None:
         """Create a missing table for the first row, and store in it which renames that row has already seen."""

@@ -172,6 +172,13 @@ class S3Settings(Connector):
         "declares, or `double` for other whole numbers. Such a table or view is then stored as a history, from which a "
         "query gets the current rows.",
     )
+    accepted_columns = Setting(
+        "moldau.accepted.columns",
+        list[str],
+        [],
+        doc="The columns, such as `price__decimal4`, that your queries read after a migration of a captured table has "
+        "moved values there. Any other such column degrades the connector.",
+    )
     parquet_codec = Setting(
         "parquet.codec",
         str,

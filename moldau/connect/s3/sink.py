@@ -17,7 +17,7 @@ from urllib.parse import unquote
 import msgspec
 
 from moldau.connect.batching import BatchingSink
-from moldau.connect.columnar.lake_records import CaptureWarning, LakeRecords, LakeSink
+from moldau.connect.columnar.lake_records import CaptureWarning, LakeRecords, LakeSink, split_problem
 from moldau.connect.columnar.records import ColumnRecords
 from moldau.connect.connector import BadRecords
 from moldau.connect.fingerprinting import FingerprintingSink, LastRecord
@@ -133,7 +133,9 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink, LakeSink):
         return self._has_plain_events and not self._paths.needs_fields  # A truncate event has no row to give a path.
 
     def differences(self) -> str:
-        return self.lake.problem if self.lake else ""
+        if self.lake is None or self._stable is None:
+            return ""
+        return self.lake.problem or split_problem(self._stable.split_columns(), self.accepted_columns)
 
     def mark_lost(self, offsets: Offsets) -> None:
         for place, offset in offsets.items():

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from msgspec import structs
 
 from moldau.connect.columnar.column_types import ColumnType
-from moldau.connect.columnar.lake_records import Names
-from moldau.connect.columnar.lake_types import Path
+from moldau.connect.columnar.lake_records import Names, TypedColumn
+from moldau.connect.columnar.lake_types import TYPE_SUFFIX, Path
 from moldau.connect.columnar.values import UNFIT, Mixed
 from moldau.connect.records import Schema, SinkRecord, TopicPartition
 from moldau.connect.runtime.sink.declarations import DeclaredRename
@@ -102,7 +102,18 @@ class StableColumns:
         # A field that gives a file its path must keep its name.
         in_paths = {*self._settings.partition_fields, self._settings.timestamp_field}
         kept = {name: label for name, label in labels.items() if ".".join((*row, name)) in in_paths}
-        return {**self.topics[topic].first_types(labels), **kept}
+        first = {**self.topics[topic].first_types(labels), **kept}
+        columns = (TypedColumn(name, label, first[name]) for name, label in labels.items())
+        self.topics[topic].first_types({column.place: column.label for column in columns})  # for `split_columns`
+        return first
+
+    def split_columns(self) -> Iterator[str]:
+        """Yield the columns that have values of a captured column whose name belongs to an earlier column."""
+        for types in self.topics.values():
+            for name in types.declared:
+                first, separator, suffix = name.rpartition("__")
+                if first in types.declared and (suffix.isdecimal() or TYPE_SUFFIX.fullmatch(separator + suffix)):
+                    yield name
 
     def takes_unchanged(self, row: Path, names: Collection[str]) -> bool:
         del row, names

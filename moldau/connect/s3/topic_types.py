@@ -51,7 +51,7 @@ class TopicTypes:
         self._whole_fields = {*WHOLE_FIELDS, *whole_fields}
         self._conditional = conditional
         self._types = nested("struct", {})
-        self._declared: Mapping[str, str] = {}
+        self.declared: Mapping[str, str] = {}
         self._latest = NULL, NULL  # the last argument and result of `settled`
         self.is_stable = False  # false for a topic whose first files were written without stored types
 
@@ -71,20 +71,20 @@ class TopicTypes:
             if self._extended(shape) is not None:
                 stored = self._read()  # Another task may have chosen types for these fields.
                 if (types := self._extended(shape)) is not None:
-                    self._write(types, self._declared, stored)
+                    self._write(types, self.declared, stored)
                     self._types = types
             self._latest = shape, self._columns(shape)
         return self._latest[1]
 
     def first_types(self, labels: Mapping[str, str]) -> Mapping[str, str]:
         """Return the stored types of a captured table's columns. Columns without one get it from `labels`."""
-        if labels.keys() - self._declared.keys():
+        if labels.keys() - self.declared.keys():
             stored = self._read()  # Another task may have chosen types for these columns.
-            declared = {**labels, **self._declared}
-            if declared != self._declared:
+            declared = {**labels, **self.declared}
+            if declared != self.declared:
                 self._write(self._types, declared, stored)
-                self._declared = declared
-        return self._declared
+                self.declared = declared
+        return self.declared
 
     def conflicts(self, shape: ColumnType) -> set[str]:
         """Return the fields of an inferred struct type whose columns cannot hold their values."""
@@ -124,7 +124,7 @@ class TopicTypes:
             raise StoreRejected(f"{self._key} has no column types ({error}); restore its earlier version") from None
         if stored.version != _VERSION:
             raise StoreRejected(f"{self._key} was written by a newer version of Moldau; upgrade this worker")
-        self._declared = stored.declared
+        self.declared = stored.declared
         self.is_stable = stored.types is not None
         return version
 

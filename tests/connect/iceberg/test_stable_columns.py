@@ -7,6 +7,7 @@ from datetime import date
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from moldau.connect.batching import TargetUnavailable
 from moldau.connect.connector import BadRecords
@@ -14,6 +15,7 @@ from moldau.connect.converters.types_header import CAPTURE_HEADER
 from moldau.connect.records import Schema, SinkRecord
 from moldau.core.base.errors import ConfigError
 from moldau.serialization.changes.placeholder import PLACEHOLDER
+from moldau.serialization.changes.snapshot_marks import SnapshotMark, SnapshotState
 from tests.support.apps.iceberg_lake import Lake
 from tests.support.apps.s3_memory import drain, records_of
 
@@ -34,6 +36,14 @@ def change(offset: int, row: dict[str, Any], *renames: Any, partition: int = 0, 
     value = {"op": "c", "after": row, "source": {"connector": "postgresql"}}
     headers = [("moldau.renames", json.dumps(renames).encode())] if renames else []
     return SinkRecord("logs", partition, offset, None, value, at_ms or offset, headers, schema)
+
+
+def typed(offset: int, value: str | int, snapshot: int, state: str, partition: int = 0) -> SinkRecord:
+    """Return a change of the column `v`, which has the type of `value`."""
+    record = change(offset, {"v": value}, partition=partition)
+    row = Schema("struct", True, fields={"v": Schema("string" if isinstance(value, str) else "int32")})
+    schema = Schema("struct", fields={**record.value_schema.fields, "after": row})
+    return replace(record, value_schema=schema, headers=[SnapshotMark(snapshot, "logs", SnapshotState(state)).header])
 
 
 def afters(lake: Lake) -> list[dict[str, Any]]:
@@ -111,6 +121,40 @@ def test_tasks_that_add_a_column_with_different_types_agree(lake: Lake) -> None:
         second.put(record(1, 0, "v", "x", "string"))
     drain(second, record(1, 0, "v", "x", "string"))
     assert {"id": None, "v": None, "v__text": "x"} in lake.rows()
+
+
+def test_a_new_type_is_reported_until_a_snapshot_gives_it_the_name(lake: Lake) -> None:
+    drain(lake.sink(STABLE), [typed(0, 0, 10, "last"), typed(1, "1", 10, "read")])
+    assert lake.sink(STABLE | {"moldau.accepted.columns": "v__text"}).differences() == ""
+    sink = lake.sink(STABLE)
+    assert "values of v are in v__text," in sink.differences()
+    drain(sink, [typed(2, "2", 20, "reading")])
+    assert "moldau connector snapshot" in sink.differences()
+    drain(sink, [typed(3, "3", 20, "read")])
+    assert sink.differences() == ""
+    assert afters(lake) == [{"v": None, "v__long": 0}] + [{"v": text, "v__long": None} for text in "123"]
+
+    drain(sink, [typed(4, 4, 20, "read")])
+    assert "values of v are in v__long," in sink.differences()
+    drain(sink, [typed(5, 5, 30, "last")])
+    assert (sink.differences(), afters(lake)[-1]) == ("", {"v": 5, "v__text": None})
+
+
+@pytest.mark.parametrize("order", [(0, 1, 2), (1, 0, 2), (1, 2, 0)])
+def test_the_newest_type_gets_the_name_in_any_order_of_partitions(lake: Lake, order: tuple[int, ...]) -> None:
+    records = [typed(0, 0, 10, "last"), typed(1, "1", 20, "reading", 1), typed(2, "2", 20, "last", 1)]
+    sinks = lake.sink(STABLE), lake.sink(STABLE, partition=1)
+    for index in order:
+        drain(sinks[records[index].partition], [records[index]])
+    assert [row["v"] for row in afters(lake)] == [None, "1", "2"]
+    assert [sink.differences() for sink in sinks] == ["", ""]
+
+
+@pytest.mark.parametrize("states", [("reading", "last"), ("read", "reading", "read")])
+def test_a_type_that_changes_before_the_end_of_a_snapshot_is_reported(lake: Lake, states: tuple[str, ...]) -> None:
+    records = [typed(offset, "1" if offset == 1 else offset, 10, state) for offset, state in enumerate(states)]
+    drain(sink := lake.sink(STABLE), records)
+    assert "values of v are in v__text," in sink.differences()
 
 
 def test_a_late_record_of_another_task_reaches_the_renamed_column(lake: Lake) -> None:

@@ -132,6 +132,26 @@ def test_a_stored_type_of_a_captured_column_outlasts_a_task(caplog: pytest.LogCa
     assert "'v__text'" in caplog.text
 
 
+@pytest.mark.parametrize(
+    ("kind", "renames", "column"), [("int32", b"[]", "v__long"), ("string", b'[["v",null,"1+retyped+reread"]]', "v__2")]
+)
+def test_moved_values_are_reported_until_the_user_accepts_their_column(kind: Any, renames: bytes, column: str) -> None:
+    def change(offset: int, kind: Any, renames: bytes) -> list[SinkRecord]:
+        schema = Schema(
+            "struct", fields={"op": Schema("string"), "after": Schema("struct", fields={"v": Schema(kind)})}
+        )
+        headers = [("moldau.renames", renames)]
+        return records_of([event("c", {"v": None})], offset, headers=headers, value_schema=schema)
+
+    sink = opened(store := MemoryStore())
+    sink.put(change(0, "string", b"[]"))
+    assert sink.differences() == ""
+    sink.put(change(1, kind, renames))
+    assert f"values of v are in {column}," in sink.differences()
+    assert opened(store).differences() == sink.differences()
+    assert opened(store, STABLE | {"moldau.accepted.columns": column}).differences() == ""
+
+
 def test_a_zero_date_is_null_and_its_text_is_kept() -> None:
     schema = Schema("struct", fields={"d": Schema("int64", name="io.debezium.time.Timestamp")})
     headers = [*CAPTURED, ("moldau.texts", b'{"d":[0,"0000-00-00 00:00:00"]}')]

@@ -28,6 +28,7 @@ from tests.connect.cdc.generated.pipeline import Pipeline
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.lake_histories import history
 
+REUSED_NAMES = re.compile(r"add ((?:\w+__\d+,?)+) to moldau.accepted.columns")
 DEFAULTS = "0.7"
 
 Rows = list[dict[str, Any]]
@@ -160,10 +161,16 @@ class Iceberg(Reader):
         super().__init__(scene, name)
         (scene.directory / name).mkdir()
         self._history = self.enter_context(history(self.kind, scene.directory / name))
+        self._accepted: list[str] = []
 
     def read(self) -> Rows:
-        task = self._history.run(self.scene.rig, self.scene.topic, {"defaults": DEFAULTS})
-        assert not task_view(task).errors, task.trace or task_view(task).errors
+        settings = {"defaults": DEFAULTS, "moldau.accepted.columns": ",".join(self._accepted)}
+        task = self._history.run(self.scene.rig, self.scene.topic, settings)
+        errors = task_view(task).errors
+        if self.kind == "parquet" and (reused := REUSED_NAMES.search(task.differences)):
+            self._accepted += reused[1].split(",")
+            return self.read()
+        assert not errors, task.trace or errors
         try:
             return self._history.current_rows()
         except (NoSuchTableError, duckdb.IOException):  # the sink has stored nothing yet

@@ -98,7 +98,13 @@ def test_another_type_gets_another_column(
     migration = "ALTER TABLE t ALTER a TYPE numeric(12, 4), ALTER b TYPE numeric(9, 2), ALTER c TYPE text, "
     migration += "ALTER d TYPE timestamp"
     capture(rig, database, migration, "INSERT INTO t VALUES (2, 1.2345, 2.75, 'x', '2027-01-01 10:00')")
-    assert copy.copy(rig, TOPIC) is None
+    task = copy.run(rig, TOPIC)
+    assert task.failure is None
+    if copy.lake:
+        assert [{name: row[name] for name in ("id", *"abcd")} for row in copy.current_rows()] == source_rows(database)
+        assert task.differences == ""
+    else:
+        assert "values of a are in a__decimal" in task.differences
     rows = [{name[0]: value for name, value in row.items() if value is not None} for row in copy.current_rows()]
     assert rows == [
         {"i": 1, "a": Decimal("1.25"), "b": 1, "c": "1", "d": datetime(2027, 1, 1)},
@@ -107,7 +113,7 @@ def test_another_type_gets_another_column(
     if has_old_rows:
         capture(rig, database, "ALTER TABLE t RENAME c TO e", "UPDATE t SET b = 0 WHERE id = 1")
         assert copy.copy(rig, TOPIC) is None
-        assert [row["e__text" if copy.lake else "c__text"] for row in copy.current_rows()] == ["1", "x"]
+        assert [row["e" if copy.lake else "c__text"] for row in copy.current_rows()] == ["1", "x"]
 
 
 @pytest.mark.parametrize("later_rows", [0, 1])
