@@ -115,11 +115,12 @@ def test_each_record_is_stored_once(tmp_path: Path) -> None:
         successor.kill()
         assert worker("--once").wait(300) == 0, log.read_text()
         server.download("topics", tmp_path)
-        assert [each.name for each in server.download("_moldau", tmp_path)] == ["commit"] * 3
+        assert sorted(each.name for each in server.download("_moldau", tmp_path)) == [*["commit"] * 3, "types"]
+    # If the first file has only numbers in `status`, a later text goes to `moldau_unfit`.
     query = """
-        SELECT count(*), count(DISTINCT id), count(*) FILTER (status = 'aborted'),
+        SELECT count(*), count(DISTINCT id), count(*) FILTER (stored::TEXT LIKE '%aborted%'),
             count(*) FILTER (coalesce(field0, field1, field2) = id)
-        FROM read_parquet(?, union_by_name = true)
+        FROM read_parquet(?, union_by_name = true) AS stored
     """
     found = duckdb.connect().execute(query, [f"{tmp_path}/topics/logs/*/*.parquet"]).fetchone()
     assert found == (load.sent, load.sent, load.sent // 50, load.sent)

@@ -420,6 +420,7 @@ def test_a_version_without_a_step_changes_nothing_until_the_old_version_has_stop
 
 
 @pytest.mark.slow
+@pytest.mark.old_defaults  # the set 0.7 has the setting
 @pytest.mark.parametrize("has_standbys", [False, True])
 def test_a_version_with_an_added_step_waits_only_with_the_setting(has_standbys, tmp_path, caplog):
     with small_broker(tmp_path) as broker:
