@@ -300,7 +300,8 @@ class CaptureSource(SourceConnector):
         bool,
         False,
         doc="Whether a table's new topic gets unlimited retention, so that a later view or replica has all rows. "
-        "`topic.creation.*` and a tenant's limits take precedence.",
+        "`topic.creation.*` and a tenant's limits take precedence. It also sends all changes of a table without a key "
+        "to partition 0, so that they stay in order.",
     )
     creates_empty_topics = Setting(
         "moldau.empty.topics.enabled",

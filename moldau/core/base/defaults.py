@@ -308,8 +308,10 @@ NEW_DEFAULTS = (
         key="moldau.topics.keep.rows",
         old="false",
         new="true",
-        why="A table's new topic has unlimited retention, so a view or a replica that is added later has all rows.",
-        existing="Existing topics keep their retention. New topics grow until you limit or compact them.",
+        why="A table's new topic has unlimited retention, so a view or a replica that is added later has all rows. "
+        "The changes of a table without a key stay in order.",
+        existing="Existing topics keep their retention. New topics grow until you limit or compact them. "
+        "New records without a key go to partition 0, also in an existing topic.",
     ),
     *(
         NewDefault(

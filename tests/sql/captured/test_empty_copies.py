@@ -58,3 +58,13 @@ def test_a_copy_follows_a_migration_before_the_first_row(shop, key, migration, v
     shop.capture(f"ALTER TABLE t {migration}", "INSERT INTO t VALUES (1, '1')", f"UPDATE t SET a = '{value}'")
     assert not shop.rig.once(sink).trace
     assert shop.run("SELECT to_jsonb(t) FROM copy.t") == shop.run("SELECT to_jsonb(t) FROM t")
+
+
+def test_the_changes_of_a_table_without_a_key_stay_in_order(shop):
+    shop.run("CREATE TABLE t (n int, v int); ALTER TABLE t REPLICA IDENTITY FULL; INSERT INTO t VALUES (0, 0)")
+    shop.config |= {"topic.creation.default.partitions": "5", "producer.override.sticky.partitioning.linger.ms": "0"}
+    sink = copy_of(shop, "t")
+    shop.capture("INSERT INTO t SELECT generate_series(1, 30), 0", "UPDATE t SET v = 1", "DELETE FROM t WHERE n > 20")
+    assert shop.rows('SELECT DISTINCT _partition FROM "shop.public.t"') == [(0,)]
+    assert not shop.rig.once(sink).trace
+    assert shop.run("TABLE copy.t ORDER BY n") == shop.run("TABLE t ORDER BY n")

@@ -46,6 +46,7 @@ from moldau.connect.runtime.origin_writer import declare_bookkeeping
 from moldau.connect.runtime.outage import RegistryOutage
 from moldau.connect.runtime.source import stored_stop
 from moldau.connect.runtime.source.cuts import CutTracker, prepare_cut_topic
+from moldau.connect.runtime.source.keyless_records import with_keyless_in_order
 from moldau.connect.runtime.source.large_records import LargeRecords
 from moldau.connect.runtime.source.source_conversion import SourceConversion
 from moldau.connect.runtime.source.source_origins import SourceOrigins
@@ -435,7 +436,9 @@ class SourceTask:
         if isinstance(source, CaptureSource) and source.keeps_topic_rows:
             # A transform that routes by content or by time, such as the outbox router, writes events and not a table.
             tables = (pair for pair in routes if source.history.has_topic(pair[0]))
-            self._new_topics.ensure_tables(topic for own, topic in tables if topic == self._destinations.route(own))
+            table_topics = {topic for own, topic in tables if topic == self._destinations.route(own)}
+            self._new_topics.ensure_tables(table_topics)
+            records = with_keyless_in_order(records, table_topics)
         self._new_topics.ensure(_topics(records))
         self._origins.before_write(source, routes)
         if self._large_records is not None:
