@@ -17,7 +17,7 @@ from moldau.connect.sql.database import Database, SqlTable
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.snapshots.table_writers import source_of
 from moldau.connect.sql.sink.statement_groups import RowChange
-from moldau.connect.sql.sink.view_keys import check_view_key, key_advice, matched_key_fields
+from moldau.connect.sql.sink.view_keys import check_view_key, key_advice, matched_key_fields, null_key_advice
 from moldau.connect.sql.values import text_of
 from moldau.serialization.json_strings import marked_fields
 from moldau.serialization.retractions import is_retraction
@@ -27,7 +27,6 @@ HELD = ("moldau.held", None)  # The sink adds this header to a retraction whose 
 _REGROUPED = "If a program's group_by was edited, the topic mixes old and new keys: use a new topic and table"
 # A stream program writes \N for a null key, and adds a backslash to a real key that looks like this marker.
 _NULL_GROUP = re.compile(r"\\+N")
-_WITHOUT_NULL = "If the record is from a SQL view, replace the NULL with coalesce(), and write the view to a new topic"
 _MIXED_KEYS = "its key is not its view's current key, so the topic mixes old and new keys: use a new topic and table"
 _NO_FIELDS = "its value has no fields; check that value.converter matches the topic's format"
 
@@ -135,13 +134,14 @@ def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:
             names = list(view.key)
         if len(names) == 1:
             if type(part) is str and _NULL_GROUP.fullmatch(part):
-                _check_null_group(part, record.value, names[0])
+                _check_null_group(options, record, part, names[0])
             return {names[0]: part}
         part = _named_parts(names, options.names.pk_fields, part, record.value)
     key = {name: part.get(name) for name in names} if names else part
     if None in key.values():
         missing = next(name for name, value in key.items() if value is None)
-        advice = f". {_WITHOUT_NULL}" if mode == "record_key" and not isinstance(record.key, dict) else ""
+        is_group = mode == "record_key" and not isinstance(record.key, dict)
+        advice = f". {null_key_advice(options, options.view_of(record))}" if is_group else ""
         raise ValueError(f"its {which} has no {missing}, but the primary key needs that field{advice}")
     return key
 
@@ -167,10 +167,11 @@ def _view_key(
     return matched, dict(zip(matched, key.values(), strict=True))
 
 
-def _check_null_group(key: str, value: Any, column: str) -> None:
+def _check_null_group(options: SinkOptions, record: SinkRecord, key: str, column: str) -> None:
     """Raise ValueError if the key is a stream program's marker for NULL, or an escaped form of the marker."""
-    if isinstance(value, dict) and value.get(column, key) in (None, key[1:]):
-        raise ValueError(f"its {column} is NULL or looks like \\N, so it cannot be the primary key. {_WITHOUT_NULL}")
+    if isinstance(record.value, dict) and record.value.get(column, key) in (None, key[1:]):
+        advice = null_key_advice(options, options.view_of(record))
+        raise ValueError(f"its {column} is NULL or looks like \\N, so it cannot be the primary key. {advice}")
 
 
 def _named_parts(names: Sequence[str], setting: str, key: Any, value: Any) -> dict[str, Any]:

@@ -55,6 +55,7 @@ def options_for(mode: Mode, options: SinkOptions) -> SinkOptions:
         pk_mode="record_key",
         deletes=deletes,
         truncates=options.truncates if "truncates" in given else deletes,
+        has_text_whole_key=True,
     )
 
 

@@ -18,6 +18,11 @@ from moldau.connect.declared_views import WHOLE_KEY, SinkView
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.values import text_of
 
+_REPLACE_NULL = (
+    "replace the NULL in the program's group, with coalesce() in SQL, or with col(...).fill_null(...) instead of "
+    "with_nulls() in Python. Then write the result to a new topic, and let the sink read that topic"
+)
+
 
 def matched_key_fields(options: SinkOptions, view: SinkView) -> list[str]:
     """Return the field of `pk.fields` that holds each part of a view's record key.
@@ -65,6 +70,16 @@ def key_advice(options: SinkOptions, view: SinkView) -> str:
     if view.keyless_kind:
         return f"give the view the option updating = true and a new topic, and omit {names.pk_fields}"
     return f"remove {names.pk_fields}" if view.key else f"set {names.pk_fields}={WHOLE_KEY}"
+
+
+def null_key_advice(options: SinkOptions, view: SinkView) -> str:
+    """Return the steps after which the sink can store a group whose key has a NULL."""
+    if not (options.has_text_whole_key and view.has_plain_key and view.key):
+        return f"If the record is from a stream program, {_REPLACE_NULL}"
+    return (
+        "To store the NULL, remove the topic from this sink, drop its table if it exists, and give the topic a new "
+        f"sink with {options.names.pk_fields}={WHOLE_KEY}. Or {_REPLACE_NULL}"
+    )
 
 
 def _parsed(value: Any) -> object:

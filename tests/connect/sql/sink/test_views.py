@@ -52,6 +52,9 @@ VIEWS = [
     "appended AS SELECT id, lot FROM bids",
     "kept WITH (updating = true) AS SELECT lot AS id FROM bids",
     "avro_times WITH (format = 'avro') AS SELECT sold, price, count(*) AS n FROM sales GROUP BY 1, 2",
+    "days AS SELECT CASE WHEN id = 7 THEN DATE '2026-03-01' END AS g, count(*) AS n FROM bids GROUP BY 1",
+    "pairs AS SELECT nullif(id, 7) > 7 AS g, lot, count(*) AS n FROM bids GROUP BY 1, 2",
+    "rare AS SELECT nullif(id // 8, 1) AS g, count(*) AS n FROM bids GROUP BY 1 HAVING count(*) = 1",
     "edited AS SELECT price FROM sales",
     "cheap AS SELECT price < 2 AS is_cheap, count(*) AS n FROM sales GROUP BY 1",
     "times AS SELECT sold, price, count(*) AS n FROM sales GROUP BY 1, 2",
@@ -64,6 +67,7 @@ UPSERT = {"insert.mode": "upsert", "pk.mode": "record_key", "delete.enabled": "t
 class Sale(msgspec.Struct):
     sold: datetime
     price: Decimal
+    note: str | None = None
 
 
 @pytest.fixture(scope="module")
@@ -81,6 +85,8 @@ def copy(tmp_path_factory, registry):
     app.sql(";".join(f"CREATE MATERIALIZED VIEW {view}" for view in VIEWS))
     by_price = app.stream("sales", value=Sale).group_by("price")
     by_price.aggregate("prices", n=count(), at=last("sold"), seen=collect("price")).to("prices", view=True)
+    by_note = app.stream("sales", value=Sale).group_by("note").with_nulls()
+    by_note.aggregate("notes", n=count()).to("notes", view=True)
     with ThreadedBroker() as broker:
         Topics(broker.bootstrap_servers).new([{"sold": str(MOMENT), "price": 1.1}], name="sales")
         Topics(broker.bootstrap_servers).new([{"removed": 1}], name="edited")
@@ -88,6 +94,7 @@ def copy(tmp_path_factory, registry):
         settings = {"schema.registry.url": registry, "state.dir": str(directory)}
         connection = Connection.build(broker.bootstrap_servers, "", "", settings)
         StreamWorker(app.plan(), connection, ShutdownFlag(), once=True).run()
+        Topics(broker.bootstrap_servers).append("rare", [Sent(None, r"\N")])
         rig = ConnectRig(directory, Connection.build(broker.bootstrap_servers, "", "", {}))
 
         def copy(target, topics, settings):
@@ -129,6 +136,25 @@ def test_a_python_view_needs_no_settings_with_the_new_defaults(copy, postgresql)
         assert copy(postgresql, "prices", {"defaults": "0.7"}) is None
     moment = MOMENT.replace(tzinfo=UTC)
     assert postgresql.sql("SELECT * FROM prices") == [(Decimal("1.1"), 1, moment, ["1.1"])]
+
+
+@pytest.mark.parametrize(
+    ("view", "column", "rows"),
+    [("days", "g", [(1, 0), (2, 1)]), ("pairs", "g", [(1, 1), (2, 0)]), ("notes", "note", [(1, 1)])],
+)
+def test_the_advice_for_a_null_group_gives_a_row_with_null(copy, target, view, column, rows):
+    assert "sink with pk.fields=_key" in str(copy(target, view, {"defaults": "0.7"}))
+    target.sql(f"DROP TABLE IF EXISTS {view}")
+    for _ in range(2):  # The second sink replaces the rows.
+        assert copy(target, view, {"defaults": "0.7", "pk.fields": "_key"}) is None
+    assert target.sql(f"SELECT n, {column} IS NULL FROM {view} ORDER BY n") == rows
+
+
+def test_a_null_group_is_deleted_by_its_whole_key(copy, sqlite):
+    sqlite.sql("CREATE TABLE rare (_key text PRIMARY KEY, g bigint, n bigint)")
+    sqlite.sql(r"INSERT INTO rare VALUES ('\N', NULL, 1)")
+    assert copy(sqlite, "rare", {"defaults": "0.7", "pk.fields": "_key"}) is None
+    assert sqlite.sql("SELECT g, n FROM rare") == [(0, 1)]
 
 
 def test_a_table_with_inferred_columns_keeps_its_keys(copy, sqlite):
