@@ -176,7 +176,7 @@ class SqlProgram:
         if isinstance(statement, CreateTable):
             on_rounding = partial(self._rounding.admit, statement.name)
             table = DeclaredTable(
-                statement, self._app, self._scalars, on_rounding=on_rounding, captured=self._pinned.find
+                statement, self._app, self._scalars, on_rounding=on_rounding, captured=self._pinned.find, is_pinned=True
             )
             self._topics.add_table(table)
             self._tables[statement.name.lower()] = table

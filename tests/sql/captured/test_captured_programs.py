@@ -78,12 +78,19 @@ def test_a_large_row_that_moves_twice_before_capture_sees_it_does_not_stop_a_pro
     assert shop.rows("FROM shop_view") == shop.run("SELECT * FROM t")
 
 
-def test_a_value_that_outgrows_a_pinned_type_is_not_rounded(shop):
+@pytest.mark.parametrize(
+    ("column", "kind", "value"),
+    [("price", "numeric(9, 3)", "1.234"), ("unused", "bigint", "5000000000"), ("id", "bigint", "5000000000")],
+)
+def test_a_value_that_outgrows_a_pinned_type_asks_for_a_new_columns_version(shop, column, kind, value):
+    query = "SELECT id, price, unused FROM t"
     shop.capture(TABLE)
-    program(shop, "SELECT id, price FROM t").run(once=True)
-    shop.capture("ALTER TABLE t ALTER price TYPE numeric(9, 3)", "UPDATE t SET price = 1.234")
-    with pytest.raises(Exception, match=r"price.*1\.234"):
-        program(shop, "SELECT id, price FROM t").run(once=True)
+    program(shop, query).run(once=True)
+    shop.capture(f"ALTER TABLE t ALTER {column} TYPE {kind}", f"UPDATE t SET {column} = {value} WHERE id = 1")
+    with pytest.raises(Exception, match=rf"{column}.*{value}.*columns_version = 1, and run the program with --rebuild"):
+        program(shop, query).run(once=True)
+    program(shop, query, ", columns_version = 1").run(once=True, rebuild=True)
+    assert shop.rows("FROM shop_view ORDER BY id") == shop.run(f"{query} ORDER BY id")
 
 
 @pytest.mark.parametrize("count", [2, 600])  # A large batch takes the fast path.

@@ -33,6 +33,14 @@ class CapturedColumns(msgspec.Struct, frozen=True):
     added: dict[str, str] = {}
     version: int = 0
 
+    @property
+    def migration_advice(self) -> str:
+        """The steps after which a program can read a value that has outgrown its pinned type."""
+        return (
+            "If the column has a new type in the database, only set the table's option "
+            f"columns_version = {self.version + 1}, and run the program with --rebuild"
+        )
+
     def with_added(self, current: TableDeclaration) -> CapturedColumns:
         """Return a copy with the table's new columns. A column that only has a new name keeps its pinned name."""
         taken = {name.lower() for name in self.table.columns | self.added}

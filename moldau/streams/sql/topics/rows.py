@@ -29,7 +29,14 @@ from moldau.streams.sql.topics.field_check import FieldCheck
 from moldau.streams.sql.topics.json_batches import RowDecoder
 from moldau.streams.sql.topics.keyed_json import KeyedJson
 from moldau.streams.sql.topics.options import TEXT
-from moldau.streams.sql.topics.value_readers import folded, is_json, narrowed_rule, read_fields, value_reader
+from moldau.streams.sql.topics.value_readers import (
+    folded,
+    is_json,
+    narrowed_rule,
+    read_fields,
+    value_reader,
+    with_advice,
+)
 from moldau.streams.sql.topics.value_writers import Target, ValueWriter, json_paths, row_type, value_writer
 from moldau.streams.sql.values.types import INTEGERS, LISTS, field_type, members
 from moldau.worker.class_fields import ROW_FORMAT
@@ -67,12 +74,13 @@ class SqlRows:
         on_rounding: Callable[..., None] = lambda _column: None,
         exact: Collection[str] = (),
         unbounded: Collection[str] = (),
+        advice: str = "",
     ) -> None:
         """Generate the row class, and prepare a reader for each column.
 
         `on_rounding` is called with a column's name before one of its numbers is rounded. It may raise ValueError.
         The columns in `exact` are never rounded. Those in `unbounded` also take infinite dates and timestamps, for
-        which `on_rounding` is called with `is_infinite=True`.
+        which `on_rounding` is called with `is_infinite=True`. `advice` ends the error for a value that does not fit.
         """
         self.schema = schema
         self.text_column = next(column for column in columns if column not in key_columns) if form == TEXT else None
@@ -104,6 +112,9 @@ class SqlRows:
             column: value_reader(columns[column], zone, has_json_text=key_form in _UNTYPED_TEXT)
             for column in key_columns
         }
+        if advice:
+            self._readers = with_advice(self._readers, advice)
+            self._key_readers = with_advice(self._key_readers, advice)
         self._has_text_key = [str(columns[column]) for column in key_columns] == ["VARCHAR"]
         self._has_integer_key = len(key_columns) == 1 and columns[key_columns[0]].id in INTEGERS
         self.options: tuple[object, ...] = (key_columns, required, time_zone, self.text_column)

@@ -79,11 +79,14 @@ class DeclaredTable:
         schemas: SchemaCache | None = None,
         on_rounding: Callable[..., None] = lambda _column, **_options: None,
         captured: FindColumns = lambda _topic, _version: None,
+        *,
+        is_pinned: bool = False,
     ) -> None:
         """Validate the statement's columns and options. Raise SqlError if they are not valid.
 
         If `schemas` is given, it is used instead of the registry in the app's settings.
         See `SqlRows` for `on_rounding`. `captured` looks up the columns that a capture connector has declared.
+        `is_pinned` means that these may be the columns of a program's first run.
         """
         computed = [column for column in statement.columns if column.value is not None]
         order = [column.name for column in statement.columns]
@@ -128,6 +131,7 @@ class DeclaredTable:
             on_rounding=on_rounding,
             exact=() if stored else self.columns.keys() - unbounded,
             unbounded=unbounded,
+            advice=self._captured.migration_advice if self._captured and is_pinned else "",
         )
         self.clock_columns = {column.name.lower() for column in computed if function_name(column.value) == "proctime"}
         self.computed = ComputedColumns(self.rows, scalars, self.clock_columns)
@@ -295,7 +299,7 @@ class DeclaredTable:
         defaults = {"changes": DEBEZIUM, "format": table.format, "renames": table.timed_renames}
         self.options = defaults | {"key_format": table.key_format} | self.options
         added = {name: kind for name, kind in captured.added.items() if folded(name) not in self._own_names}
-        self._captured = CapturedColumns(table, added)
+        self._captured = CapturedColumns(table, added, captured.version)
         return [ColumnDeclaration(name, kind, False, statement.start) for name, kind in (table.columns | added).items()]
 
     def _registered_columns(self, schemas: SchemaCache | None) -> tuple[CachedSchema, list[ColumnDeclaration]]:

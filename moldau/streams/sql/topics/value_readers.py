@@ -115,6 +115,18 @@ def _scalar_reader(kind: DuckDBPyType, zone: tzinfo, on_rounding: OnRounding, on
     return lambda value, types: value if type(value) is cls and types.name not in ENCODED else read(value, types)
 
 
+def with_advice(readers: Mapping[str, ValueReader], advice: str) -> dict[str, ValueReader]:
+    """Return readers that add the sentence `advice` to their errors."""
+    return {name: partial(_advised, read, advice) for name, read in readers.items()}
+
+
+def _advised(read: ValueReader, advice: str, value: Any, types: ColumnType) -> Any:
+    try:
+        return read(value, types)
+    except ValueError as error:
+        raise ValueError(f"{error}. {advice}") from None
+
+
 def narrowed_rule(kind: DuckDBPyType, rule: rules.CellRule) -> rules.CellRule:
     """Restrict a rule of the compiled JSON converter to the non-null values that fit a SQL type.
 
