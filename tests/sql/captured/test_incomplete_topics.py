@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
 from confluent_kafka import TopicPartition
@@ -67,6 +67,14 @@ def replica(shop, policy: str) -> dict[str, str]:
 def copied(shop) -> list[tuple]:
     with closing(sqlite3.connect(shop.rig.input.parent / "copy.db")) as database:
         return database.execute(TOTALS + "t").fetchall()
+
+
+def copied_rows(shop, table: str) -> int:
+    """Count the rows of a copy that is named after its topic. The sink may not have created it yet."""
+    path = shop.rig.input.parent / "copy.db"
+    with closing(sqlite3.connect(path)) as database, suppress(sqlite3.OperationalError):
+        return database.execute(f"SELECT count(*) FROM {shop.prefix}_public_{table}").fetchone()[0]
+    return 0
 
 
 def test_a_new_view_and_replica_stop_until_a_snapshot_has_all_rows(shop):
@@ -136,9 +144,9 @@ def test_a_sink_holds_back_only_the_incomplete_topic_and_resumes_it(shop):
     config["collection.name.format"] = "${topic}"
     with shop.rig.worker() as worker:
         (task,) = worker.create(config).tasks
-        wait_until(lambda: task.records == 1 and "connector snapshot" in str(task_view(task).errors))
+        wait_until(lambda: copied_rows(shop, "other") == 1 and "connector snapshot" in str(task_view(task).errors))
         shop.capture(SNAPSHOT)
-        wait_until(lambda: task.records >= 7 and not task.held.failures, timeout_s=40)
+        wait_until(lambda: copied_rows(shop, "t") == 6 and not task.held.failures, timeout_s=40)
 
 
 def test_a_routed_topic_keeps_its_rows_but_a_topic_without_a_table_does_not(shop):
