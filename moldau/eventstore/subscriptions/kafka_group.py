@@ -31,6 +31,7 @@ T = TypeVar("T")
 
 logger = logging.getLogger("moldau.eventstore")
 
+_PROBE_S = 2.0
 _IDLE_S = 0.05
 _DEFAULTS = {"auto.offset.reset": "latest", "queued.min.messages": 1, "fetch.wait.max.ms": 100}
 _CLASSIC_DEFAULTS = {"session.timeout.ms": 10_000, "heartbeat.interval.ms": 1000}
@@ -78,6 +79,7 @@ class KafkaGroup:
         self._commit_together = CombinedCalls(self._commit_assigned)
         self._ended: Future[None] | None = None
         self._is_leaving = False
+        self._is_renewing = False  # whether a consumer with outdated TLS files is being closed
         self._must_pause = False
 
     async def join(self, member: Member) -> None:
@@ -116,6 +118,9 @@ class KafkaGroup:
             # would accept that commit.
             assigned = {owned.partition for owned in consumer.assignment()}
             if allowed := [offset for offset in offsets if offset.partition in assigned]:
+                if self._is_renewing:
+                    # A commit has no timeout, and the old TLS files may no longer reach the coordinator.
+                    consumer.committed(allowed, timeout=_PROBE_S)
                 _checked(consumer.commit(offsets=allowed, asynchronous=False))
             return assigned
 
@@ -167,8 +172,10 @@ class KafkaGroup:
                     previous = consumer
                     consumer = current
                     if previous is not None:
+                        self._is_renewing = True
                         with suppress(KafkaException):
                             previous.close()  # revokes its partitions, as a rebalance does
+                        self._is_renewing = False
                     current.subscribe(
                         [self._topic],
                         on_assign=partial(self._on_assign, member),
