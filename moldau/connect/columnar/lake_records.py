@@ -85,6 +85,11 @@ _PLACEHOLDER = (
     "The copy of {} has placeholders for large values of {!r:.200} that an update did not change. Make that column "
     f"optional and let the sink add the column {UNCHANGED}, or give the source table REPLICA IDENTITY FULL."
 )
+_NO_ENVELOPE = (
+    "it has a placeholder instead of the large value of {!r:.200}, which the update did not change. Keep the change "
+    "event's envelope, or give the source table REPLICA IDENTITY FULL, skip such records with errors.tolerance=all, "
+    f"and run {snapshot_command()}"
+)
 _RETYPED = "the column %.200r of %s has the type %s, so values of its other type are in the column %.200r"
 _LOST_VALUE = (
     "The history of {} lacks a large value of a row whose key changed. Give the source table REPLICA IDENTITY FULL, "
@@ -211,6 +216,9 @@ class LakeRecords:
     def _flat_row(self, record: SinkRecord, unchanged: Collection[str]) -> SinkRecord:
         """Return a captured row that has no envelope, without placeholders."""
         value = record.value
+        # A query for the latest row would take null for the value. A target from older defaults must keep running.
+        if unchanged and self._target.owns_columns(record.origin.topic):
+            raise ValueError(_NO_ENVELOPE.format(min(unchanged)))
         names = self._column_names(record, (), ())
         if unchanged and self._takes_unchanged(record, (), unchanged):
             value = value | dict.fromkeys(unchanged) | {UNCHANGED: _renamed(dict.fromkeys(unchanged, True), names)}

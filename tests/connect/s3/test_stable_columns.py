@@ -13,6 +13,7 @@ import pytest
 from obstore.store import MemoryStore
 
 from moldau.connect.columnar.records import ColumnRecords, PartitionColumn
+from moldau.connect.connector import BadRecords
 from moldau.connect.converters.types_header import CAPTURE_HEADER
 from moldau.connect.records import Schema, SinkRecord, TopicPartition
 from moldau.serialization.changes.placeholder import PLACEHOLDER
@@ -112,15 +113,15 @@ def test_a_topic_with_files_gets_no_placeholder_and_survives_a_delete() -> None:
     assert (update["after"].get("text"), update["moldau_unchanged"]) == (None, {"text": True})
 
 
-def test_a_placeholder_without_its_envelope_is_flagged() -> None:
-    values = [{"text": PLACEHOLDER}, {"text": "a"}]
-    schema = Schema("struct", fields={"text": Schema("string")})
-    drain(opened(store := MemoryStore()), records_of(values, headers=CAPTURED, value_schema=schema))
-    assert len(schemas(store)) == 1
-    assert rows(objects(store)) == [
-        {"text": None, "moldau_unchanged": {"text": True}},
-        {"text": "a", "moldau_unchanged": None},
-    ]
+def test_a_placeholder_without_its_envelope_is_rejected_in_a_new_topic_and_flagged_in_an_old_one() -> None:
+    captured = {"headers": CAPTURED, "value_schema": Schema("struct", fields={"text": Schema("string")})}
+    with pytest.raises(BadRecords, match="REPLICA IDENTITY FULL"):
+        drain(opened(MemoryStore()), records_of([{"text": PLACEHOLDER}], **captured))
+    store = MemoryStore()
+    drain(opened(store, OLD), records_of([{"text": "long"}], **captured))
+    drain(opened(store), records_of([{"text": PLACEHOLDER}], 1, **captured))
+    _, update = rows(objects(store))
+    assert (update["text"], update["moldau_unchanged"]) == (None, {"text": True})
 
 
 def test_a_stored_type_of_a_captured_column_outlasts_a_task(caplog: pytest.LogCaptureFixture) -> None:
