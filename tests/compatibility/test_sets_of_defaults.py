@@ -61,7 +61,7 @@ OLD = {
         "moldau.declarations": "ignore",
     },
     "S3Sink": {"timestamp.extractor": "Wallclock", "moldau.stable.columns": False},
-    "IcebergSink": {"moldau.stable.columns": False},
+    "IcebergSink": {"moldau.stable.columns": False, "moldau.catalog.security": False},
 }
 PINNED = {
     "": OLD,
@@ -104,7 +104,7 @@ PINNED = {
             "moldau.declarations": "apply",
         },
         "S3Sink": {"timestamp.extractor": "Record", "moldau.stable.columns": True},
-        "IcebergSink": {"moldau.stable.columns": True},
+        "IcebergSink": {"moldau.stable.columns": True, "moldau.catalog.security": True},
     },
 }
 
@@ -141,7 +141,9 @@ def effective_settings(name, masks):
             "moldau.declarations": config.common.declarations,
             "moldau.incomplete.tables": config.common.incomplete_tables,
         },
-        "IcebergSink": {"moldau.stable.columns": iceberg.get("moldau.stable.columns") == "true"},
+        "IcebergSink": {
+            key: iceberg.get(key) == "true" for key in ("moldau.stable.columns", "moldau.catalog.security")
+        },
         "S3Sink": {key: sink.settings[key] for key in declared(type(sink))},
     }
 

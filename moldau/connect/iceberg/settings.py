@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from moldau.connect.connector import Connector
 from moldau.connect.settings import BadSettings, Setting, checking, collecting, declared, under
+from moldau.core.base.defaults import new_default_advice
 
 logger = logging.getLogger("moldau.connect")
 
@@ -158,6 +159,12 @@ class IcebergSettings(Connector):
         least=1,
         doc="The age from which the sink's snapshots expire, oldest first. By default, they are kept.",
     )
+    applies_security = Setting(
+        "moldau.catalog.security",
+        bool,
+        False,
+        doc="Whether `iceberg.catalog.ssl.*` and `iceberg.catalog.auth.*` apply. Otherwise, the sink warns of them.",
+    )
 
     def __init__(self, name: str, settings: Mapping[str, str]) -> None:
         """Separate the properties of the catalog and the table, and parse the rest. May raise BadSettings."""
@@ -192,10 +199,13 @@ class IcebergSettings(Connector):
             self.partition_rules = _partition_rules(self.partition_by) if self.partition_by else []
         with checking("moldau.column.types"):
             self.column_types = _column_types(self.column_types_text) if self.column_types_text else {}
-        self._nested_properties = {
-            "ssl": _tls_property(under(self._catalog_settings, "ssl.")),
-            "auth": _auth_property(under(self._catalog_settings, "auth.")),
-        }
+        tls, auth = under(self._catalog_settings, "ssl."), under(self._catalog_settings, "auth.")
+        self._nested_properties: dict[str, dict[str, Any]] = {}
+        if self.applies_security:
+            self._nested_properties = {"ssl": _tls_property(tls), "auth": _auth_property(auth)}
+        elif tls or auth:
+            advice = new_default_advice(IcebergSettings.applies_security.name)
+            logger.warning("The settings %sssl.* and auth.* are ignored. %s", _CATALOG, advice)
 
     @property
     def creates_unasked(self) -> bool:

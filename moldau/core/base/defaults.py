@@ -379,6 +379,15 @@ NEW_DEFAULTS = (
         existing="Existing columns keep their types. The placeholder of a large value becomes null, and is listed in "
         "`moldau_unchanged`. If the table cannot store that, the placeholder stays, and the sink is degraded.",
     ),
+    NewDefault(
+        since="0.7",
+        part=Part.ICEBERG_SINK,
+        key="moldau.catalog.security",
+        old="false",
+        new="true",
+        why="The settings `iceberg.catalog.ssl.*` and `iceberg.catalog.auth.*` apply instead of being ignored.",
+        existing="A sink with such settings connects with them, and does not start if they are not valid.",
+    ),
 )
 
 

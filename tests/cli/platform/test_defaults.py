@@ -41,6 +41,8 @@ transforms = "hide"
 "connector.class" = "S3Sink"
 "format.class" = "ParquetFormat"
 "partitioner.class" = "DailyPartitioner"
+[connectors.tables]
+"connector.class" = "IcebergSink"
 [connectors.replica]
 "connector.class" = "JdbcSink"
 [connectors.shop]

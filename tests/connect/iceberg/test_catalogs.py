@@ -19,7 +19,7 @@ pytestmark = pytest.mark.slow
 
 
 def catalog_settings(given: dict[str, str]) -> dict[str, str]:
-    return {f"iceberg.catalog.{name}": value for name, value in given.items()}
+    return {"moldau.catalog.security": "true"} | {f"iceberg.catalog.{name}": value for name, value in given.items()}
 
 
 def oauth2(lake: Lake, secret: str = "secret") -> dict[str, str]:

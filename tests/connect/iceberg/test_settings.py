@@ -37,7 +37,14 @@ BASE = {"iceberg.tables": "lake.logs", "iceberg.catalog.uri": "sqlite:///catalog
 )
 def test_bad_settings_get_advice(name: str, value: str, advice: str) -> None:
     with pytest.raises(BadSettings, match=advice):
-        IcebergSink("lake", BASE | {name: value})
+        IcebergSink("lake", BASE | {"moldau.catalog.security": "true", name: value})
+
+
+@pytest.mark.parametrize("name", ["auth.basic.username", "ssl.client.key"])
+def test_security_settings_are_ignored_with_a_warning_unless_they_are_turned_on(name, caplog):
+    sink = IcebergSink("lake", BASE | {"moldau.catalog.security": "false", f"iceberg.catalog.{name}": "lake"})
+    assert not {"auth", "ssl"} & sink.catalog_properties.keys()
+    assert "moldau.catalog.security=true" in caplog.text
 
 
 def test_the_catalog_gets_an_absolute_folder_and_a_region() -> None:
