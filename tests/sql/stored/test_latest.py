@@ -124,6 +124,17 @@ def test_a_revision_that_replaces_another_window_has_a_warning(topics, database,
     assert str(database.query(f"FROM latest('{topic}')").warnings).count("replaces another result") == warnings
 
 
+@pytest.mark.parametrize(
+    ("keys", "timestamps", "warnings"), [("aa", (9, 19), 1), ("ab", (9, 19), 0), ("aa", (1, 2), 0)]
+)
+def test_a_window_that_replaces_another_has_a_warning(topics, database, keys, timestamps, warnings) -> None:
+    values = [{"window_start": start, "window_end": start + 10} for start in (0, 10)]
+    topic = topics.new(
+        [Sent(value, key, timestamp=at) for value, key, at in zip(values, keys, timestamps, strict=True)]
+    )
+    assert str(database.query(f"FROM latest('{topic}')").warnings).count("replaces another result") == warnings
+
+
 def test_latest_is_not_advised_for_corrections_without_keys(topics, database) -> None:
     topic = topics.new([Sent({"n": 1}), Sent({"n": 1}, headers={"moldau.retraction": "true"})])
     [warning] = database.query(f'FROM "{topic}"').warnings
