@@ -54,7 +54,7 @@ logger = logging.getLogger("moldau.streams")
 class GlobalTable:
     """A table that is fully replicated to every process, so that a stream can join it without repartitioning.
 
-    Do not create it directly: use `App.global_table`. Its only use is as the argument of `Stream.join`.
+    Do not create it directly: use `App.global_table`. Its only use is as the argument of `join`.
     """
 
     source: TableSource
