@@ -11,6 +11,7 @@ import threading
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable
+from functools import partial
 from typing import Any, Protocol
 
 import confluent_kafka
@@ -262,12 +263,22 @@ def commits_of(members: list[CommittingConsumer]) -> dict[int, Commit]:
     }
 
 
+def _watermarks(consumer: confluent_kafka.Consumer, part: confluent_kafka.TopicPartition) -> tuple[int, int] | None:
+    """Return a partition's first and end offsets, or None while a new leader has not yet learned of its election."""
+    try:
+        return consumer.get_watermark_offsets(part, 30)
+    except confluent_kafka.KafkaException as error:
+        if error.args[0].code() != confluent_kafka.KafkaError.NOT_LEADER_FOR_PARTITION:
+            raise
+        return None
+
+
 def read_all(bootstrap: str, topic: str, partitions: int) -> dict[int, list[tuple[int, bytes]]]:
     """Everything in the topic, from its start to the end it has now."""
     settings: dict[str, Any] = {"group.id": "reader", "enable.auto.commit": False, "auto.offset.reset": "error"}
     consumer = confluent_kafka.Consumer({"bootstrap.servers": bootstrap, **settings})
     parts = [confluent_kafka.TopicPartition(topic, partition, 0) for partition in range(partitions)]
-    ends = {part.partition: consumer.get_watermark_offsets(part, 30)[1] for part in parts}
+    ends = {part.partition: wait_until(partial(_watermarks, consumer, part))[1] for part in parts}
     found: dict[int, list[tuple[int, bytes]]] = {partition: [] for partition in ends}
     consumer.assign(parts)
 
