@@ -135,6 +135,20 @@ def test_a_window_that_replaces_another_has_a_warning(topics, database, keys, ti
     assert str(database.query(f"FROM latest('{topic}')").warnings).count("replaces another result") == warnings
 
 
+@pytest.mark.parametrize(
+    ("field", "bounds"),
+    [
+        ("window_start", (0, 1000)),
+        ("window_end", (1000, 2000)),
+        ("window_start", ("1970-01-01T00:00:00Z", "1970-01-01T00:00:01Z")),
+    ],
+)
+def test_one_bound_is_enough_to_notice_a_replaced_window(topics, database, field, bounds) -> None:
+    first, second = bounds
+    topic = topics.new([Sent({field: first}, "a", timestamp=999), Sent({field: second}, "a", timestamp=1999)])
+    assert "replaces another result" in str(database.query(f"FROM latest('{topic}')").warnings)
+
+
 def test_latest_is_not_advised_for_corrections_without_keys(topics, database) -> None:
     topic = topics.new([Sent({"n": 1}), Sent({"n": 1}, headers={"moldau.retraction": "true"})])
     [warning] = database.query(f'FROM "{topic}"').warnings

@@ -125,7 +125,8 @@ class RowsWithKeys:
             key, types = self._read_key(data)
             return self._format.key((key, types if headers is None else effective_type(types, headers.key_type)))
         except UNREADABLE as error:
-            raise ValueError(f"the key {data[:60]!r} does not fit the primary key ({columns}): {error}") from None
+            problem = f"the key {data[:60]!r} does not fit the primary key ({columns}): {error}"
+            raise ValueError(f"{problem}. The topic's writer must use these columns as its key") from None
 
 
 def _raw_key(data: bytes) -> Payload:

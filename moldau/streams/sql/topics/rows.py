@@ -203,7 +203,7 @@ class SqlRows:
             if (cell := fields[column]) is not None and cell != part and repr(cell) != repr(part):
                 raise ValueError(
                     f"the primary key column {column} is {part!r:.60} in the record key, but {cell!r:.60} in the "
-                    "value; check the order of PRIMARY KEY, and key_format"
+                    "value; PRIMARY KEY must list all parts of the record key, in their order. Also check key_format"
                 )
             fields[column] = part
         for column in self.required:
