@@ -153,6 +153,7 @@ def test_the_secure_broker_serves_clients_that_log_in(image: Image, network: Net
     assert "/etc/moldau/formatted/node-" in prepare.log.read_text()
 
 
+@pytest.mark.prove  # tests/interop/commands runs a platform on Apache Kafka
 def test_the_console_and_the_registry_serve_apache_kafka(image: Image, network: Network) -> None:
     project = Project(network, image, resolved("apache-kafka.yaml")["services"])
     project.up("registry", "console")

@@ -22,6 +22,7 @@ from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import BrokerProcess
 from tests.support.brokers.quorum_status import wait_for_voters
 from tests.support.peer import ApacheKafka, run_tool
+from tests.support.scale import only_in_prove
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
@@ -122,7 +123,7 @@ class Nodes:
         run_tool("org.apache.kafka.tools.ClusterTool", "unregister", "--bootstrap-server", left, "--id", str(id))
 
 
-@pytest.mark.parametrize("to_moldau", [True, False], ids=["to-moldau", "to-apache-kafka"])
+@pytest.mark.parametrize("to_moldau", [True, *only_in_prove(False)], ids=["to-moldau", "to-apache-kafka"])
 def test_a_cluster_migrates_under_load(tmp_path: Path, to_moldau: bool) -> None:
     requirements.need_peer()
     nodes = Nodes(tmp_path, to_moldau=to_moldau)

@@ -199,7 +199,7 @@ def target_servers() -> Iterator[list[PostgreSQL | MariaDB]]:
 
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("kind", ["postgresql", "mariadb", *only_in_prove("postgresql-18", "mysql-8.4")])
+@pytest.mark.parametrize("kind", ["postgresql", *only_in_prove("mariadb", "postgresql-18", "mysql-8.4")])
 def test_the_copy_equals_the_source(kind, seed, registry, target_servers, tmp_path, result):
     chance = Random(f"{kind} {seed}")
     with ExitStack() as stack:

@@ -39,7 +39,7 @@ from tests.support.apps.mariadb import MariaDB
 from tests.support.apps.postgres_capture import SERVER_SETTINGS
 from tests.support.apps.postgresql import PostgreSQL
 from tests.support.brokers.in_process import InProcessBroker, UnsyncedFiles
-from tests.support.scale import amount, seed_range
+from tests.support.scale import amount, only_in_prove, seed_range
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.external, pytest.mark.filterwarnings("ignore:.*grows without bound")]
@@ -269,7 +269,7 @@ def plan(chance: Random) -> list[tuple[str, list[str]]]:
 
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("kind", SOURCES)
+@pytest.mark.parametrize("kind", ["mariadb", *only_in_prove("postgresql")])  # the test of copies has the other
 def test_replicas_lakes_and_views_equal_the_source(kind, seed, tmp_path, monkeypatch, result):
     monkeypatch.setenv("MOLDAU_DEFAULTS", DEFAULTS)
     chance = Random(f"{kind} {seed}")
