@@ -404,26 +404,7 @@ def test_a_table_of_another_programs_windows_needs_the_window_in_its_keys(kind, 
         reader.send("counts", record.value, key=record.key, at=record.timestamp, headers=dict(record.headers))
     total = {"one": 2, "all": 10 if kind == "hopping" else 5}[rows]
     assert reader.read("total")[-1].json()["n"] == total
-    assert caplog.text.count("replaces another result") == (rows == "one")
-
-
-@pytest.mark.parametrize("emit", ["close", "update"])
-@pytest.mark.parametrize("kind", ["tumbling", "hopping", "session"])
-@pytest.mark.parametrize(("key", "warnings"), [(None, 1), (["page", "window_start"], 0)])
-def test_a_table_that_loses_a_window_says_so_without_any_revision(kind, emit, key, warnings, caplog):
-    first = App("first")
-    results = counts(first, kind, emit=emit)
-    (results.with_key(key) if key else results).to("counts")
-    writer = driver_of(first)
-    for second in 0, 5, 180:
-        send_at(writer, second * SECOND)
-    writer.advance(timedelta(minutes=5))
-    second = App("second")
-    second.table("counts", value=Count).group_all().aggregate("total", n=sum("n")).to("total")
-    reader = driver_of(second)
-    for record in writer.read("counts"):
-        reader.send("counts", record.value, key=record.key, at=record.timestamp, headers=dict(record.headers))
-    assert caplog.text.count("in the table of counts, a window's result replaces another") == warnings
+    assert caplog.text.count("has revisions") == caplog.text.count("replaces another result") == (rows == "one")
 
 
 @pytest.mark.slow

@@ -17,7 +17,7 @@ import numpy as np
 import pyarrow as pa
 
 from moldau.serialization.retractions import RETRACTION_HEADER, REVISION_HEADER
-from moldau.serialization.revised_keys import COARSE_KEYS, RevisedKeys, may_be_window
+from moldau.serialization.revised_keys import COARSE_KEYS, RevisedKeys
 from moldau.sql.arrow_source import registered
 from moldau.sql.documents.scalars import UNKNOWN
 from moldau.sql.documents.table import DocumentTable
@@ -175,15 +175,13 @@ class NewestRecords:
 
 
 def _has_coarse_keys(batch: TopicBatch, seen: RevisedKeys) -> bool:
-    """Return whether a record in a batch replaces another result than its own."""
-    records = batch.records
-    has_corrections = batch.may_have_header(REVISION_HEADER, RETRACTION_HEADER)
-    if not has_corrections and not (len(records) and may_be_window(records.values_at([0])[0])):
+    """Return whether a revision in a batch replaces another result than its own."""
+    if not batch.may_have_header(REVISION_HEADER, RETRACTION_HEADER):
         return False
-    names = list(map(dict, batch.headers)) if has_corrections else []
+    names = list(map(dict, batch.headers))
     revised = {index for index, headers in enumerate(names) if REVISION_HEADER in headers}
     retracted = {index for index, headers in enumerate(names) if RETRACTION_HEADER in headers}
-    return seen.are_coarse(records.pairs(), records.timestamps.tolist(), revised, retracted)
+    return seen.are_coarse(batch.records.keys.to_list(), batch.records.timestamps.tolist(), revised, retracted)
 
 
 def _identities(batch: TopicBatch) -> Iterator[tuple[bytes, _Position]]:

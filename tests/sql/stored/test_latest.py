@@ -124,31 +124,6 @@ def test_a_revision_that_replaces_another_window_has_a_warning(topics, database,
     assert str(database.query(f"FROM latest('{topic}')").warnings).count("replaces another result") == warnings
 
 
-@pytest.mark.parametrize(
-    ("keys", "timestamps", "warnings"), [("aa", (9, 19), 1), ("ab", (9, 19), 0), ("aa", (1, 2), 0)]
-)
-def test_a_window_that_replaces_another_has_a_warning(topics, database, keys, timestamps, warnings) -> None:
-    values = [{"window_start": start, "window_end": start + 10} for start in (0, 10)]
-    topic = topics.new(
-        [Sent(value, key, timestamp=at) for value, key, at in zip(values, keys, timestamps, strict=True)]
-    )
-    assert str(database.query(f"FROM latest('{topic}')").warnings).count("replaces another result") == warnings
-
-
-@pytest.mark.parametrize(
-    ("field", "bounds"),
-    [
-        ("window_start", (0, 1000)),
-        ("window_end", (1000, 2000)),
-        ("window_start", ("1970-01-01T00:00:00Z", "1970-01-01T00:00:01Z")),
-    ],
-)
-def test_one_bound_is_enough_to_notice_a_replaced_window(topics, database, field, bounds) -> None:
-    first, second = bounds
-    topic = topics.new([Sent({field: first}, "a", timestamp=999), Sent({field: second}, "a", timestamp=1999)])
-    assert "replaces another result" in str(database.query(f"FROM latest('{topic}')").warnings)
-
-
 def test_latest_is_not_advised_for_corrections_without_keys(topics, database) -> None:
     topic = topics.new([Sent({"n": 1}), Sent({"n": 1}, headers={"moldau.retraction": "true"})])
     [warning] = database.query(f'FROM "{topic}"').warnings

@@ -1,12 +1,12 @@
-"""Warns if a program reads another program's windows or revisions in a way that leaves wrong results.
+"""Warns if a program reads another program's revisions in a way that leaves wrong results.
 
-Only the records show that a topic has them, so the program cannot be rejected at its start.
+Only the records show that a topic has revisions, so the program cannot be rejected at its start.
 """
 
 from __future__ import annotations
 
 from moldau.core.base.log_limiter import LogLimiter
-from moldau.serialization.revised_keys import COARSE_KEYS, RevisedKeys, may_be_window
+from moldau.serialization.revised_keys import COARSE_KEYS, RevisedKeys
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.dsl.stateless import BranchNode, RouteNode
 from moldau.streams.dsl.topology import AggregationNode, FilterNode, InputNode, SinkNode, SourceNode, Step
@@ -17,7 +17,7 @@ _FILTERED = "a filter or branch cannot take a result back. Its output can be wro
 
 
 class ForeignRevisions:
-    """Checks the windows and revisions in the topic of one source."""
+    """Checks the revisions in the topic of one source."""
 
     def __init__(self, root: Step, source: SourceNode, warnings: LogLimiter) -> None:
         self._topic = source.topic
@@ -26,23 +26,17 @@ class ForeignRevisions:
         self._is_filtered = not root.is_table and not root.is_updating and _filters_an_output(root)
 
     def check(self, records: RecordColumns) -> None:
-        """Warn once if these records, as they were read, have a result that the steps cannot apply."""
-        if self._keys is not None and _has_coarse_keys(records, self._keys):
-            self._warn(f"in the table of {self._topic}, {COARSE_KEYS}")
-        elif self._is_filtered and any(corrections_in(records)):
-            problem = f"{self._topic} has revisions of another program's results, and {_FILTERED}"
-            self._warn(f"{problem}. To avoid that, {READ_AS_TABLE}")
+        """Warn once if these records, as they were read, have a revision that the steps cannot apply."""
+        if not (self._keys or self._is_filtered) or not any(corrections := corrections_in(records)):
+            return
+        if self._keys is None:
+            self._warn(f"{_FILTERED}. To avoid that, {READ_AS_TABLE}")
+        elif self._keys.are_coarse(records.keys.to_list(), records.timestamps.tolist(), *corrections):
+            self._warn(f"in its table, {COARSE_KEYS}")
 
-    def _warn(self, text: str) -> None:
-        self._warnings.warn("%s", text, key=text)
-
-
-def _has_coarse_keys(records: RecordColumns, seen: RevisedKeys) -> bool:
-    """Return whether a record replaces another result than its own."""
-    corrections = corrections_in(records)
-    if not any(corrections) and not (len(records) and may_be_window(records.values_at([0])[0])):
-        return False
-    return seen.are_coarse(records.pairs(), records.timestamps.tolist(), *corrections)
+    def _warn(self, problem: str) -> None:
+        text = "%s has revisions of another program's results, and %s"
+        self._warnings.warn(text, self._topic, problem, key=(self._topic, problem))
 
 
 def _filters_an_output(step: Step, *, is_filtered: bool = False) -> bool:
