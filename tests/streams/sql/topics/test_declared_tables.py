@@ -69,6 +69,19 @@ def test_every_form_of_a_key_names_the_same_row(table, keys, row):
     assert (app.view("v").rows(), driver.read("v")[-1].value) == ([], None)
 
 
+@pytest.mark.parametrize(
+    ("columns", "key", "remedy"),
+    [
+        ("page", '["a",0]', "PRIMARY KEY must list all parts of the record key"),
+        ("page, window_start", "a", "writer must use these columns as its key"),
+    ],
+)
+def test_a_key_with_other_parts_than_the_primary_key_names_the_remedy(columns, key, remedy):
+    _, driver = started(f"(page TEXT, window_start BIGINT, PRIMARY KEY ({columns}))")
+    with pytest.raises(TaskFailed, match=remedy):
+        driver.send("t", {"page": "a", "window_start": 0}, key=key)
+
+
 def test_a_key_that_is_missing_or_contradicts_its_value_fails():
     app, driver = started("(id INT PRIMARY KEY) WITH (errors = 'skip')")
     for key in None, "x", "2", "1":
