@@ -8,9 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable
 
+WINDOW_KEYS_ADVICE = (
+    "it needs a new topic and moldau.window.keys=true, as in the defaults of 0.7. If it chooses its keys, they must "
+    "include window_start"
+)
 COARSE_KEYS = (
     "a revised result replaces another result that has the same key. If a Python program writes these windows, "
-    "give it with_key() with the group's fields and window_start, and a new topic"
+    + WINDOW_KEYS_ADVICE
 )
 _SAMPLED_KEYS = 10_000
 

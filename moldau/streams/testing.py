@@ -144,8 +144,8 @@ class TestDriver:
         >>> driver.read("hourly")  # the window is still open
         []
         >>> driver.advance(timedelta(hours=2))
-        >>> [(record.key, record.json()["cents"]) for record in driver.read("hourly")]
-        [(b'ann', 250)]
+        >>> [(record.json()["customer"], record.json()["cents"]) for record in driver.read("hourly")]
+        [('ann', 250)]
     """
 
     __test__ = False  # not a test class for pytest
@@ -448,6 +448,7 @@ class TestDriver:
 
         formats = TopicFormats(self._plan, self._registry)
         formats.topic_exists = exists
+        formats.partition_count = lambda _topic: self._partitions
         wait_for_registry(formats.register)
         return formats
 

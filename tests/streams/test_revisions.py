@@ -387,10 +387,11 @@ def test_a_filter_of_another_programs_revisions_is_reported(caplog):
 
 
 @pytest.mark.parametrize("kind", ["tumbling", "hopping", "session"])
-@pytest.mark.parametrize(("key", "rows"), [("page", "one"), (col("window_start") // SECOND, "all")])
+@pytest.mark.parametrize(("key", "rows"), [("page", "one"), (col("window_start") // SECOND, "all"), (None, "all")])
 def test_a_table_of_another_programs_windows_needs_the_window_in_its_keys(kind, key, rows, caplog):
     first = App("first")
-    counts(first, kind).with_key(key).to("counts")
+    results = counts(first, kind)
+    (results if key is None else results.with_key(key)).to("counts")
     writer = driver_of(first)
     for minute in 0, 3, 6:
         send_at(writer, minute * MINUTE)

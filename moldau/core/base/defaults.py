@@ -283,6 +283,16 @@ NEW_DEFAULTS = (
     NewDefault(
         since="0.7",
         part=Part.PROGRAM,
+        key="moldau.window.keys",
+        old="false",
+        new="true",
+        why="Each window has its own key, so a table, `latest()` or a compacted topic keeps all windows of a group.",
+        existing="An output that the program has written keeps its keys. Only a new output topic gets the new ones.",
+        needs=(EVENT_TIME,),
+    ),
+    NewDefault(
+        since="0.7",
+        part=Part.PROGRAM,
         key="moldau.await.old.version",
         old="false",
         new="true",

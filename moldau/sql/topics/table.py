@@ -229,8 +229,8 @@ def checked_batches(
                 # so keep the other advice too.
                 if not batch.records.keys.null_count():
                     advice = (
-                        f"latest('{topic}') applies corrections by key. A Python program must add window_start to "
-                        f"its keys for that, with with_key(). If several rows of a view share a key, {advice}"
+                        f"latest('{topic}') applies corrections by key, so the keys must include the window. "
+                        f"If several rows of a view share a key, {advice}"
                     )
                 run.warn(f"{topic}: corrections of earlier results count as rows; {advice}")
             elif not scan.is_sample and (is_compacted or (is_compacted is None and _repeats_keys(batch))):

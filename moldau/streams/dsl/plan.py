@@ -20,8 +20,10 @@ from moldau.streams.dsl.table_lookups import insert_memory
 from moldau.streams.dsl.time_rules import TimeRules
 from moldau.streams.dsl.timed_steps import later_steps, may_miss_records, revisions_of
 from moldau.streams.dsl.topology import (
+    ANY_TOPIC,
     REGISTRY_FORMATS,
     AggregationNode,
+    Grouping,
     InputNode,
     JoinNode,
     NewTopic,
@@ -29,11 +31,13 @@ from moldau.streams.dsl.topology import (
     SinkNode,
     SourceNode,
     Step,
+    TopologyNode,
     steps,
 )
 from moldau.streams.dsl.values.rounding import DecimalRounding
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.dsl.view_outputs import declared_views
+from moldau.streams.dsl.window_keys import window_outputs
 from moldau.streams.dsl.windowing import check_early_results
 
 REORDER_ADVICE = (
@@ -147,6 +151,7 @@ class ExecutionPlan:
         self.rounding = DecimalRounding()
         self.output_epochs: Mapping[str, int] = {}  # from the manifest; see `engine/outputs/held_rows.py`
         self.renumberings: Mapping[str, Renumbering] = {}  # from the manifest, by output topic
+        self.stored_window_keys: Mapping[str, bool] = {}  # from the manifest: each written output's `has_window_keys`
         self.view_forms = ViewForms()
         self.awaits_old_version = False  # the setting moldau.await.old.version
         self.stops_incomplete_tables = False  # whether the setting moldau.incomplete.tables is `stop`
@@ -203,6 +208,15 @@ class ExecutionPlan:
         self.time_rules = rules
         for revisions in filter(None, map(revisions_of, self.steps)):
             revisions.timing.rules = rules
+
+    def has_window_keys(self, topic: str) -> bool:
+        """Return whether the keys of windows in an output include the window. A written topic keeps its kind of key."""
+        return self.stored_window_keys.get(topic, self.time_rules.has_window_keys)
+
+    @property
+    def window_keys(self) -> dict[TopologyNode, Grouping]:
+        """The sinks and routes that add the window to each key, with the grouping of their results."""
+        return {each.what: each.group for each in window_outputs(self.steps) if self.has_window_keys(each.topic)}
 
     def stored_name(self, name: str) -> str:
         """Return the name under which a step stores its state."""
@@ -299,7 +313,7 @@ class ExecutionPlan:
             return f"{self.operators[what.operator.label].changelog} {what.index}"
         if isinstance(what, JoinNode):
             return self.joins[what.name].table
-        return what.topic if isinstance(what, SinkNode) else "*"
+        return what.topic if isinstance(what, SinkNode) else ANY_TOPIC
 
     @property
     def changelogs(self) -> list[str]:
@@ -349,7 +363,12 @@ class ExecutionPlan:
     def created_outputs(self) -> dict[str, NewTopic]:
         """The output topics that the program creates if they are missing."""
         sinks = (step.what for step in self.steps if isinstance(step.what, SinkNode))
-        return {sink.topic: sink.new_topic for sink in sinks if sink.new_topic is not None}
+        keyed = self.window_keys
+        return {
+            sink.topic: sink.new_topic._replace(has_row_keys=True) if sink in keyed else sink.new_topic
+            for sink in sinks
+            if sink.new_topic is not None
+        }
 
     @property
     def dead_letters(self) -> list[str]:

@@ -950,6 +950,9 @@ class Stream:
         Records keep their headers, and are partitioned by key in the same way as by Kafka's Java producer. When a
         table's row is deleted or moves to another topic, its old topic gets a tombstone.
 
+        With `moldau.window.keys`, the key of a window's result is a JSON array of the group's fields and
+        `window_start`, or a session's `window_end`. The group alone chooses its partition.
+
         Args:
             topic: The name of the topic. An expression or a synchronous function of the value chooses a topic for each
                 record.

@@ -21,6 +21,7 @@ REVISE_MS = "moldau.revise.ms"
 REVISE_BYTES = "moldau.revise.bytes"
 OUTPUT_AHEAD_MS = "moldau.output.ahead.ms"
 REBUILD_WINDOWS = "moldau.rebuild.windows"
+WINDOW_KEYS = "moldau.window.keys"
 FOREVER_MS = 1 << 60
 
 
@@ -95,6 +96,11 @@ class TimeRules:
         "keep",
         choices=("keep", "revise"),
         doc="Whether a rebuild after an edit keeps the window results that were already written, or revises them.",
+    )
+    has_window_keys: bool = option(
+        WINDOW_KEYS,
+        False,
+        doc="Whether the keys of results include their windows, in the topics that the program has not yet written.",
     )
 
     @property

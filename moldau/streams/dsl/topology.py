@@ -39,6 +39,8 @@ TOTAL = "all"  # the key of the single group that `group_all` forms
 WINDOW_START = "window_start"
 WINDOW_END = "window_end"
 REDUCED = "\0reduced"  # the name of the only column of a `reduce`, which holds encoded values
+# A step may pick its output topics at run time without declaring them. This placeholder stands for those topics.
+ANY_TOPIC = "*"
 
 JSON = "json"
 # Maps each format that needs a schema registry to its schema type.

@@ -48,6 +48,16 @@ class Window(ABC):
     def default_keep_ms(self) -> int:
         """How many milliseconds a closed window can be queried, unless `keep` is given. For internal use."""
 
+    @abstractmethod
+    def key_bound(self, timestamp: int) -> int:
+        """Return the bound that identifies a window in a record key. For internal use.
+
+        It is the window's start, or its end if the start does not follow from the result's timestamp.
+
+        Args:
+            timestamp: The timestamp of the window's result.
+        """
+
 
 @dataclass(frozen=True, slots=True, repr=False)
 class FixedWindow(Window):
@@ -69,6 +79,9 @@ class FixedWindow(Window):
         Args:
             timestamp: The time in epoch milliseconds.
         """
+
+    def key_bound(self, timestamp: int) -> int:
+        return self.start(timestamp)
 
     def end(self, start: int) -> int:
         """Return the first millisecond after a window. For internal use.
@@ -213,6 +226,9 @@ class Session(DynamicWindow):
     def reach_ms(self) -> int:
         return self.gap_ms
 
+    def key_bound(self, timestamp: int) -> int:
+        return timestamp + (self.gap_ms if self.at_last_record else 1)
+
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Sliding(DynamicWindow):
@@ -235,6 +251,9 @@ class Sliding(DynamicWindow):
     @property
     def reach_ms(self) -> int:
         return self.size_ms + 1
+
+    def key_bound(self, timestamp: int) -> int:
+        return timestamp - self.size_ms
 
 
 def tumbling(size: timedelta) -> Tumbling:

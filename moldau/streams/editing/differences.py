@@ -20,7 +20,7 @@ from moldau.core.base.errors import ConfigError
 from moldau.streams.dsl.plan import JoinPlan
 from moldau.streams.dsl.row_metadata import EVERYTHING, stored_metadata
 from moldau.streams.dsl.row_versions import RowVersionsNode
-from moldau.streams.dsl.topology import OperatorNode, Step, async_kind, filters_by_clock
+from moldau.streams.dsl.topology import ANY_TOPIC, OperatorNode, Step, async_kind, filters_by_clock
 from moldau.streams.dsl.windowing import aggregation_of
 from moldau.streams.editing.column_edits import ColumnEdit, holders_of_rows
 from moldau.streams.editing.errors import InputRecreated
@@ -28,7 +28,6 @@ from moldau.streams.editing.field_edits import FieldEdits
 from moldau.streams.editing.fingerprints import ProgramFingerprints, program_manifest
 from moldau.streams.editing.manifest import FINGERPRINT_VERSION, Manifest, StoredInput, StoredOutput, StoredStage
 from moldau.streams.editing.program_graph import (
-    ANY_TOPIC,
     ProgramGraph,
     Stage,
     clock_option,
@@ -111,6 +110,7 @@ class Comparison:
         self._consumed = {topic for (topic, _), task in self.progress.items() if task.offset > task.start}
         self.renamed = renamed_stages(self.saved or Manifest(), current)
         self.stored = self._known()
+        self._keep_window_keys()
         self._fields = FieldEdits(self, prints.fields, storage)
         known = [(topic, source.id) for topic, source in self.stored.inputs.items() if topic in graph.input_topics]
         self._recreated = {topic for topic, known_id in known if known_id != storage.topic_id(topic)}
@@ -174,6 +174,15 @@ class Comparison:
         plan.use_view_form(is_direct=is_direct)
         if prints.graph.inputs.keys() != set(plan.steps):
             prints.use_graph(ProgramGraph(plan))
+
+    def _keep_window_keys(self) -> None:
+        """Give each written output the kind of key that it has. Otherwise a revision could miss its result."""
+        plan = self.graph.plan
+        # Offsets alone do not show that the program has run, because a first start may commit its start offsets.
+        written = self.stored.outputs if self._consumed and (self.saved or self._existing) else {}
+        plan.stored_window_keys = {topic: output.has_window_keys for topic, output in written.items()}
+        for topic, output in self.current.outputs.items():
+            output.has_window_keys = plan.has_window_keys(topic)
 
     def changed(self, severity: Severity) -> tuple[list[Step], list[str]]:
         """Return the stages (steps with internal topics) and outputs whose differences have at least this severity."""

@@ -11,11 +11,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from moldau.streams.dsl.timed_steps import revisions_of
-from moldau.streams.dsl.topology import OperatorNode, Step
+from moldau.streams.dsl.topology import ANY_TOPIC, OperatorNode, Step
 from moldau.streams.dsl.windows import FixedWindow, Session
 from moldau.streams.editing.differences import Comparison
 from moldau.streams.editing.expired_windows import last_result
-from moldau.streams.editing.program_graph import ANY_TOPIC
 from moldau.streams.editing.replay_results import final_results
 from moldau.streams.editing.scope import RebuildScope
 from moldau.streams.editing.storage import ProgramStorage, whole_topic

@@ -15,6 +15,9 @@ from msgspec.structs import replace
 
 from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.streams.dsl.plan import ExecutionPlan
+from moldau.streams.dsl.time_rules import WINDOW_KEYS
+from moldau.streams.dsl.topology import ANY_TOPIC
+from moldau.streams.dsl.window_keys import window_outputs
 from moldau.streams.editing.decision import Decision, OnEdit, kept_losses
 from moldau.streams.editing.differences import DOWNGRADED, EDITED_STREAM, RECREATED, Comparison
 from moldau.streams.editing.errors import KEEP_STATE, REBUILD, HistoryMissing, ProgramIsRunning, with_commands
@@ -22,7 +25,7 @@ from moldau.streams.editing.field_edits import UNRECORDED_COLUMNS
 from moldau.streams.editing.fingerprints import ProgramFingerprints, program_manifest
 from moldau.streams.editing.held_output import check_held_output
 from moldau.streams.editing.manifest import Manifest, StoredStage
-from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph
+from moldau.streams.editing.program_graph import ProgramGraph
 from moldau.streams.editing.replay import ReplayResources
 from moldau.streams.editing.severity import MIXED, Severity
 from moldau.streams.editing.storage import ProgramStorage
@@ -127,6 +130,7 @@ class ProgramEditor:
             logger.warning("output %r: %s", topic, EDITED_STREAM)
         for topic in () if keeps else last.recreated_outputs:
             logger.warning("output %r: %s. --rebuild writes the rows again", topic, RECREATED.reason)
+        _warn_of_kept_keys(self.graph.plan)
         for topic in self.graph.sinks.keys() - {ANY_TOPIC}:
             if len(self.graph.table_sinks(topic)) > 1:
                 logger.warning("several tables write to %s, so one may delete another's row: merge them first", topic)
@@ -233,6 +237,21 @@ def _warn_of_earlier_rows(graph: ProgramGraph, storage: ProgramStorage) -> None:
             advice = "start again with --rebuild-all" if graph.table_sinks(topic) else "delete the topic, and rebuild"
             logger.warning(
                 "output %r has rows from before this program's first start. To remove them, %s", topic, advice
+            )
+
+
+def _warn_of_kept_keys(plan: ExecutionPlan) -> None:
+    """Warn about the outputs of windows whose keys differ from what the setting asks for."""
+    wanted = plan.time_rules.has_window_keys
+    for topic in sorted({output.topic for output in window_outputs(plan.steps)}):
+        if plan.has_window_keys(topic) != wanted:
+            logger.warning(
+                "output %r keeps its keys %s the window, because it has such records. For other keys, write to a new "
+                "topic. To end this warning, set %s=%s, or choose the keys with with_key()",
+                topic,
+                "without" if wanted else "with",
+                WINDOW_KEYS,
+                "false" if wanted else "true",
             )
 
 

@@ -156,6 +156,7 @@ def program_manifest(graph: ProgramGraph, program: ProgramFingerprints | None = 
         passed = sorted(step.label for step in graph.before(graph.stream_sinks(topic)).intersection(graph.stages))
         meaning, logic = prints.output(topic)
         manifest.outputs[topic] = StoredOutput(meaning, writers, passed, logic)
+        manifest.outputs[topic].has_window_keys = graph.plan.has_window_keys(topic)
         used = program.used_by(graph.sinks[topic], names)
         manifest.outputs[topic].used = used.output(topic)
         if topic in graph.window_outputs:

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from contextlib import closing
 
 from moldau.core.base.errors import ConfigError
+from moldau.streams.dsl.topology import ANY_TOPIC
 from moldau.streams.editing.differences import Comparison
-from moldau.streams.editing.program_graph import ANY_TOPIC
 from moldau.streams.editing.scope import RebuildScope
 from moldau.streams.editing.storage import ProgramStorage, whole_topic
 from moldau.streams.engine.outputs.held_rows import current_row, held_pairs

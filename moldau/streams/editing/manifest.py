@@ -82,6 +82,7 @@ class StoredOutput(msgspec.Struct, omit_defaults=True):
         windows: For an output of windows, the fingerprint of all steps that lead to it, without the unused fields.
         is_mixed: Whether it still has windows that an earlier version of the code has computed.
         key: For a view, the columns that identify a row.
+        has_window_keys: The setting `moldau.window.keys` when the topic was first written.
     """
 
     meaning: str | None = None
@@ -93,6 +94,7 @@ class StoredOutput(msgspec.Struct, omit_defaults=True):
     windows: str = ""
     is_mixed: bool = False
     key: tuple[str, ...] | None = None
+    has_window_keys: bool = False
 
 
 class StoredInput(msgspec.Struct):

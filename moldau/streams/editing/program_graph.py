@@ -9,13 +9,19 @@ from moldau.streams.dsl.operator_traits import Remembers
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan
 from moldau.streams.dsl.stateless import RouteNode
 from moldau.streams.dsl.timed_steps import revisions_of
-from moldau.streams.dsl.topology import InputNode, JoinNode, OperatorNode, SinkNode, SourceNode, Step, lookup_of
+from moldau.streams.dsl.topology import (
+    ANY_TOPIC,
+    InputNode,
+    JoinNode,
+    OperatorNode,
+    SinkNode,
+    SourceNode,
+    Step,
+    lookup_of,
+)
 from moldau.streams.engine.frontiers import grouping_of
 
 Stage = TablePlan | JoinPlan | OperatorPlan
-
-# A step may pick its output topics at run time without declaring them. This placeholder stands for those topics.
-ANY_TOPIC = "*"
 
 
 class ProgramGraph:

@@ -20,13 +20,13 @@ from moldau import __version__
 from moldau.serialization.changes.snapshot_command import snapshot_command
 from moldau.streams.dsl.operator_traits import Lookup
 from moldau.streams.dsl.time_rules import REBUILD_WINDOWS
-from moldau.streams.dsl.topology import JoinNode, Step, lookup_of
+from moldau.streams.dsl.topology import ANY_TOPIC, JoinNode, Step, lookup_of
 from moldau.streams.editing.checkpoints import CheckpointEnd, Checkpoints
 from moldau.streams.editing.differences import Comparison
 from moldau.streams.editing.due_results import due_since, inexact_results, is_settled, written_times
 from moldau.streams.editing.errors import HistoryMissing
 from moldau.streams.editing.expired_windows import incomplete_until, reached_time
-from moldau.streams.editing.program_graph import ANY_TOPIC, topic_read_by
+from moldau.streams.editing.program_graph import topic_read_by
 from moldau.streams.editing.rebuild_inputs import History, find_history, reads_table
 from moldau.streams.editing.replay import Replay, ReplayResources, first_time
 from moldau.streams.editing.replay_store import ReplayPosition, ReplayStore

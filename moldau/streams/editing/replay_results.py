@@ -28,7 +28,8 @@ from moldau.serialization.wire_format import ID_BYTES
 from moldau.streams.aggregation.partial.result_headers import EARLY
 from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.keys import partitions_of
-from moldau.streams.editing.program_graph import ANY_TOPIC, state_topic
+from moldau.streams.dsl.topology import ANY_TOPIC
+from moldau.streams.editing.program_graph import state_topic
 from moldau.streams.editing.replay_store import STATE, ReplayStore, topic_prefix
 from moldau.streams.editing.scope import RebuildScope
 from moldau.streams.editing.storage import Chunk, ProgramStorage, Write, whole_topic

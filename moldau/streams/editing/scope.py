@@ -13,8 +13,8 @@ from collections.abc import Collection
 
 from moldau.streams.dsl.plan import JoinPlan, OperatorPlan
 from moldau.streams.dsl.row_metadata import stored_metadata
-from moldau.streams.dsl.topology import JoinNode, Step, lookup_of
-from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph, stores_topic_rows, topic_read_by, topics_of
+from moldau.streams.dsl.topology import ANY_TOPIC, JoinNode, Step, lookup_of
+from moldau.streams.editing.program_graph import ProgramGraph, stores_topic_rows, topic_read_by, topics_of
 
 
 class RebuildScope:

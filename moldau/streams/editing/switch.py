@@ -17,11 +17,10 @@ from collections.abc import Iterable, Mapping
 from msgspec.structs import replace
 
 from moldau.streams.dsl.renumbering import Renumbering
-from moldau.streams.dsl.topology import REGISTRY_FORMATS
+from moldau.streams.dsl.topology import ANY_TOPIC, REGISTRY_FORMATS
 from moldau.streams.editing.differences import Comparison, Progress
 from moldau.streams.editing.due_results import reopened_until
 from moldau.streams.editing.manifest import StoredOutput, UnfinishedRebuild, checkpoint_topic
-from moldau.streams.editing.program_graph import ANY_TOPIC
 from moldau.streams.editing.replay_results import ReplayResults
 from moldau.streams.editing.scope import RebuildScope
 from moldau.streams.editing.storage import ProgramStorage, Write

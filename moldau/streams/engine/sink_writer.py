@@ -13,6 +13,7 @@ from typing import Any
 import polars as pl
 
 from moldau.core.base.log_limiter import LogLimiter
+from moldau.core.protocol.partitioner import partition_of
 from moldau.serialization.json_strings import JSON_STRINGS_HEADER, json_strings_header
 from moldau.streams.columnar.batch import (
     CHANGE,
@@ -32,8 +33,9 @@ from moldau.streams.dsl.renumbering import Renumbering
 from moldau.streams.dsl.sinks import TOPIC_END, EncodeNode
 from moldau.streams.dsl.stateless import RouteNode
 from moldau.streams.dsl.time_rules import FOREVER_MS, OUTPUT_AHEAD_MS
-from moldau.streams.dsl.topology import JSON, SinkNode
+from moldau.streams.dsl.topology import JSON, Grouping, SinkNode, TopologyNode
 from moldau.streams.dsl.values.schema import ValueType
+from moldau.streams.engine.outputs.window_keys import group_partitions, keys_with_windows
 from moldau.streams.engine.removed_rows import TARGET
 from moldau.streams.engine.topic_formats import TopicFormats, ValueEncoder
 from moldau.streams.errors import Unwritable, WriteFailed
@@ -62,6 +64,7 @@ class SinkWriter:
         self.write_rows: RowWriter | None = None  # a still faster one, for the rows of tables
         self.ordered: set[str] = set()  # Each task writes to its own partition of these topics.
         self.renumberings: Mapping[str, Renumbering] = {}  # by topic
+        self.window_keys: Mapping[TopologyNode, Grouping] = {}  # the outputs whose keys include the window
         self._tombstones: dict[SinkNode, deque[int]] = {}  # the indexes of the input tombstones still to write
 
     def hold_tombstones(self, sinks: Iterable[SinkNode], origins: Sequence[int]) -> None:
@@ -186,30 +189,31 @@ class SinkWriter:
             return
         values: Sequence[Any] | None = None if column is None else column.to_list()
         is_encoded = output.is_encoded or values is not None
-        keys = frame[KEY].to_list()
+        keys, partitions = self._placed(output, frame, partition)
         times = self._accepted_times(frame[TIME].to_list())
         written = 0
         if is_plain and values is not None and isinstance(output, SinkNode) and self.write_many is not None:
-            written = self.write_many(output.topic, keys, values, times, partition)
+            written = self.write_many(output.topic, keys, values, times, partitions)
             if written == len(values):
                 return
         header_lists = map(_headers, frame[HEADERS].to_list()) if HEADERS in frame.columns else repeat(None)
         changes: Iterable[int | None] = frame[CHANGE].to_list() if CHANGE in frame.columns else repeat(None)
         values = batch.selected() if values is None else values
-        rows = zip(topics, keys, values, times, header_lists, changes, frame[ORIGIN].to_list(), strict=False)
-        for topic, key, value, time, headers, change, origin in islice(rows, written, None):
+        origins = frame[ORIGIN].to_list()
+        rows = zip(topics, keys, values, times, partitions, header_lists, changes, origins, strict=False)
+        for topic, key, value, time, place, headers, change, origin in islice(rows, written, None):
             while tombstones and tombstones[0] < origin:
                 self._send_tombstone(output, topic, tombstones.popleft(), rejections)
             try:
                 if change is None or change == ChangeKind.INSERT:
-                    write(topic, key, value if is_encoded else encode(value), time, partition, headers)
+                    write(topic, key, value if is_encoded else encode(value), time, place, headers)
                     if value is None:
                         self._warn_of_null(topic)
                 elif change == ChangeKind.DELETE:
-                    write(topic, key, None, time, partition, headers)
+                    write(topic, key, None, time, place, headers)
                 else:
                     marked = [*(header for header in headers or () if header[0] != RETRACTION), (RETRACTION, b"true")]
-                    write(topic, key, value if is_encoded else encode(value), time, partition, marked)
+                    write(topic, key, value if is_encoded else encode(value), time, place, marked)
             except WriteFailed:
                 raise
             except Exception as error:  # noqa: BLE001 - the value cannot be encoded, or the broker will never accept it
@@ -219,6 +223,20 @@ class SinkWriter:
                     # write fails too, but that error was already reported.
                     with suppress(Unwritable, ValueError):
                         write(topic, key, None, time, -1, None)
+
+    def _placed(
+        self, output: SinkNode | RouteNode, frame: pl.DataFrame, partition: int
+    ) -> tuple[Sequence[bytes | None], Sequence[int]]:
+        """Return the key and the partition with which each record is written. -1 leaves the choice to the producer."""
+        if (group := self.window_keys.get(output)) is None:
+            return frame[KEY].to_list(), [partition] * frame.height
+        count_of = self._formats.partition_count
+        if isinstance(output, SinkNode):
+            partitions = group_partitions(frame[KEY], count_of(output.topic))
+        else:
+            rows = frame[KEY, TARGET].iter_rows()
+            partitions = [-1 if key is None else partition_of(key, count_of(topic)) for key, topic in rows]
+        return keys_with_windows(group, frame[KEY], frame[TIME]), partitions
 
     def _may_renumber(self, output: SinkNode | RouteNode, frame: pl.DataFrame) -> bool:
         """Return whether a batch may need other revision numbers. The other batches can be written in bulk."""

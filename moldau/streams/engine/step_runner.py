@@ -198,9 +198,7 @@ class StepRunner:
 
     def _deliver(self, step: Step, receiver: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         """Pass the output of `step` to a sink, a route or a stateful step."""
-        # Each topic of a route has its own schema, and in a rebuild its own time from which it lacks results.
-        is_replayed = self.replay is not None and bool(receiver.next) and not receiver.follows_table
-        if isinstance(what := receiver.what, RouteNode) and (what.format in REGISTRY_FORMATS or is_replayed):
+        if isinstance(what := receiver.what, RouteNode) and self._has_unlike_topics(what, receiver):
             self._write_by_topic(step, receiver, for_topics(batch, step), rejections)
         elif isinstance(what, SinkNode | RouteNode):
             self._write(step, what, for_topics(batch, step), rejections)
@@ -208,6 +206,15 @@ class StepRunner:
             if batch.frame is not self._root_frame:  # Otherwise, no step has removed a row.
                 batch = _settled(batch, step)
             self._forward(receiver, _handed_over(batch, receiver), rejections)
+
+    def _has_unlike_topics(self, what: RouteNode, route: Step) -> bool:
+        """Return whether a route must write to each of its declared topics separately.
+
+        Each topic has its own schema and kind of key, and in a rebuild its own time from which it lacks results.
+        """
+        is_replayed = self.replay is not None and bool(route.next) and not route.follows_table
+        has_window_keys = any(sink.what in self.sinks.window_keys for sink in route.next)
+        return what.format in REGISTRY_FORMATS or is_replayed or has_window_keys
 
     def _write_by_topic(self, step: Step, route: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         """Write the output of `step` through the sink steps of a route that has declared its topics."""

@@ -62,6 +62,7 @@ class TopicFormats:
         self._renamed = RenamedFields("moldau.streams", "declare both names in the class, each with a default")
         self._plan = plan
         self.topic_exists: Callable[[str], bool] = lambda _: True  # a worker replaces this with a real check
+        self.partition_count: Callable[[str], int] = lambda _: 1  # and this with the count of an output topic
         self._json_columns: dict[SinkNode, list[str]] = {}
         self._sinks = {step.what: step.value for step in plan.steps if isinstance(step.what, SinkNode)}
         self._encoders: dict[SinkNode, ValueEncoder] = {}

@@ -98,9 +98,9 @@ class RecordWriter(Protocol):
     ) -> None: ...
 
 
-# A faster `RecordWriter` that takes a topic, keys, values, timestamps and a partition. It may stop early, and returns
+# A faster `RecordWriter` that takes a topic, keys, values, timestamps and partitions. It may stop early, and returns
 # the number of written records. The caller writes the rest one by one.
-BulkWriter = Callable[[str, Sequence[bytes | None], Sequence[bytes | None], Sequence[int] | None, int], int]
+BulkWriter = Callable[[str, Sequence[bytes | None], Sequence[bytes | None], Sequence[int] | None, Sequence[int]], int]
 # A faster `BulkWriter` for a frame with these three columns. It writes all rows and returns True, or writes none.
 RowWriter = Callable[[str, pl.DataFrame, int], bool]
 

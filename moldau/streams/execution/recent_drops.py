@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from moldau.client.pipeline.model import PipelineError, RecordPosition
 from moldau.client.pipeline.reports import MissedRecords
 from moldau.core.base.defaults import choice_of
+from moldau.serialization.revised_keys import WINDOW_KEYS_ADVICE
 from moldau.streams.dsl.time_rules import LATE_RECORDS, REVISE_BYTES, REVISE_MS, TimeRules
 from moldau.worker.failures import MESSAGE_MAX, RECENT_MAX, printable
 
@@ -33,8 +34,8 @@ _EXPLANATIONS = {
     "broken": "it cannot be decoded, processed or written",
 }
 READ_AS_TABLE = (
-    "compute this step in that program, or read its output as a table. The keys of that topic must have the group's "
-    "fields and window_start from the first record on, so a Python program must write it after with_key()"
+    "compute this step in that program, or read its output as a table. The keys of that topic must include the window. "
+    f"If a Python program's keys do not, {WINDOW_KEYS_ADVICE}"
 )
 _REBUILD = "a final result stays final, unless you start once with --rebuild-all"
 _INTENDED = frozenset(("unmatched", "duplicate", "retracted"))

@@ -19,10 +19,10 @@ from moldau.core.protocol.derivations import (
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.sinks import EncodeNode
 from moldau.streams.dsl.stateless import RouteNode, SelectNode
-from moldau.streams.dsl.topology import SinkNode, SourceNode, Step
+from moldau.streams.dsl.topology import ANY_TOPIC, SinkNode, SourceNode, Step
 from moldau.streams.dsl.values.schema import FieldType
 from moldau.streams.editing.manifest import checkpoint_topic
-from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph, state_topic, topic_read_by, topics_of
+from moldau.streams.editing.program_graph import ProgramGraph, state_topic, topic_read_by, topics_of
 from moldau.streams.origins.field_tracing import Read, trace
 from moldau.streams.origins.value_layout import (
     has_hooks,

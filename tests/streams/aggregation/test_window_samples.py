@@ -24,7 +24,7 @@ class Sale(msgspec.Struct):
 
 
 def program():
-    app = App("app")
+    app = App("app", settings={"moldau.window.keys": "false"})  # as in the programs that wrote the samples
     grouped = app.stream("in", value=Sale).group_by("shop").window(s.tumbling(SECOND), revise_for=100 * SECOND)
     grouped.aggregate("partial", total=s.sum("price")).to("partial")
     grouped.aggregate("stored", total=s.sum("price"), n=s.count_distinct("price")).to("stored")

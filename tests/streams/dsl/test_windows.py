@@ -51,5 +51,8 @@ def test_an_unknown_dynamic_window_is_not_taken_for_a_sliding_one() -> None:
         def _call(self) -> str:
             return "bursts()"
 
+        def key_bound(self, timestamp: int) -> int:
+            return timestamp
+
     with pytest.raises(TypeError, match="Bursts is not a supported kind of window"):
         App("shop").stream("clicks").group_by("user").window(Bursts()).aggregate("bursts", clicks=count())

@@ -68,6 +68,11 @@ def written(driver: TestDriver, field: str, topic: str = "out") -> list:
     return sorted((each.key.decode(), each.value and each.json()[field]) for each in driver.read(topic))
 
 
+def ones_at(*minutes: int) -> list:
+    """Return what `written` gives for windows with the count 1, whose keys have these minutes."""
+    return [(f'["x",{START + minute * MINUTE}]', 1) for minute in minutes]
+
+
 @pytest.mark.slow
 def test_an_edited_filter_of_a_table_stops_until_a_rebuild_writes_the_differences() -> None:
     calls = []
@@ -194,7 +199,7 @@ def test_closed_windows_are_not_repeated_and_open_ones_have_all_records(partitio
     driver.restart(windows(total=sum("cents")), rebuild=True)
     driver.send("in", Account("x", 1))
     driver.advance(timedelta(minutes=2))
-    assert written(driver, "total") == [("x", 8)]
+    assert written(driver, "total") == [(f'["x",{START + 2 * MINUTE}]', 8)]
 
 
 def test_smaller_windows_cover_the_window_that_was_open() -> None:
@@ -203,7 +208,7 @@ def test_smaller_windows_cover_the_window_that_was_open() -> None:
         driver.send("in", Account("x", 1), at=START + minute * MINUTE)
     driver.read("out")
     driver.restart(windows(1), rebuild=True)
-    assert written(driver, "window_start") == [("x", START + 10 * MINUTE), ("x", START + 11 * MINUTE)]
+    assert written(driver, "n") == ones_at(10, 11)
 
 
 @pytest.mark.slow
@@ -346,7 +351,7 @@ def test_a_longer_grace_period_repeats_no_window(columns) -> None:
         driver.send("in", Account("x", 1), at=START + minute * MINUTE)
     driver.restart(windows(grace=10, **columns), rebuild=True)
     driver.advance(timedelta(hours=1))
-    assert written(driver, "n") == [("x", 1)] * 3
+    assert written(driver, "n") == ones_at(0, 1, 2)
 
 
 def test_a_shorter_gap_divides_the_open_session() -> None:
@@ -361,7 +366,7 @@ def test_a_shorter_gap_divides_the_open_session() -> None:
         driver.send("in", Account("x", 1), at=START + minute * MINUTE)
     driver.restart(visits(1), rebuild=True)
     driver.advance(timedelta(hours=1))
-    assert written(driver, "n") == [("x", 1)] * 3
+    assert written(driver, "n") == ones_at(1, 3, 5)
 
 
 def test_keys_with_an_earlier_schema_are_not_deleted(caplog) -> None:

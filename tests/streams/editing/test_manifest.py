@@ -11,7 +11,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.streams import App, col, count, count_distinct, session, sum, tumbling
 from moldau.streams.editing.editor import ProgramEditor
-from moldau.streams.editing.manifest import Manifest
+from moldau.streams.editing.manifest import Manifest, decode_manifest
 from moldau.streams.engine.frontiers import Frontier
 from moldau.streams.runtime.edits.manifest_topic import ManifestTopic
 from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec, stored_forced_epoch, task_progress
@@ -56,6 +56,11 @@ def test_the_written_time_and_earlier_idleness_are_stored_beside_their_frontier(
 def test_a_stored_forced_epoch_is_read() -> None:
     assert stored_forced_epoch("80;ab=cd,!=63000000,>0=90i") == 63_000_000
     assert msgspec.json.decode(b'{"forced_epoch": 63000000}', type=Manifest).forced_epoch == 63_000_000
+
+
+def test_the_stored_kind_of_an_outputs_keys_is_read() -> None:
+    outputs = decode_manifest(b'{"outputs": {"old": {}, "new": {"has_window_keys": true}}}').outputs
+    assert {topic: output.has_window_keys for topic, output in outputs.items()} == {"old": False, "new": True}
 
 
 def test_stored_frontiers_are_read() -> None:

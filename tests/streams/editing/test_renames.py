@@ -20,7 +20,7 @@ def as_released(manifest: Manifest) -> Manifest:
     content = msgspec.to_builtins(manifest)
     del content["direct_views"]
     for entry in (*content["stages"].values(), *content["outputs"].values()):
-        for added in ("used", "rows", "layout", "direct", "windows", "key"):
+        for added in ("used", "rows", "layout", "direct", "windows", "key", "has_window_keys"):
             entry.pop(added, None)
     return msgspec.convert(content, Manifest)
 

@@ -1,5 +1,6 @@
 """Cases in which two operators that are right alone must also agree with each other."""
 
+import json
 from datetime import timedelta
 from decimal import Decimal
 
@@ -133,9 +134,9 @@ def test_a_window_waits_for_the_retractions_of_an_outer_join_with_a_ttl():
         driver.send(topic, Event(item or topic, BEGIN + 1_000 * seconds))
     for topic in ("events", "others"):
         driver.send(topic, Event(topic, BEGIN + 90_000))
-    assert [(each.key, each.json()["window_start"] - BEGIN) for each in driver.read("out")] == [
-        (b"events", 8_000),
-        (b"a", 9_000),
+    assert [json.loads(each.key) for each in driver.read("out")] == [
+        ["events", BEGIN + 8_000],
+        ["a", BEGIN + 9_000],
     ]
     assert not driver.dropped
 

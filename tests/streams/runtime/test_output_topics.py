@@ -1,6 +1,8 @@
-"""Outputs with `create=True`."""
+"""Outputs that the program or the broker creates."""
 
+import time
 from datetime import timedelta
+from itertools import product
 
 import pytest
 from confluent_kafka import Producer
@@ -9,7 +11,9 @@ from moldau.cli.main import run
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.core.base.errors import ConfigError
-from moldau.streams import App
+from moldau.core.protocol.partitioner import partition_of
+from moldau.sql import connect
+from moldau.streams import App, count, tumbling
 from moldau.streams.execution.user_loop import UserLoop
 from moldau.streams.runtime.internal_topics import require_inputs
 from moldau.streams.runtime.output_topics import prepare_outputs
@@ -96,3 +100,29 @@ def test_added_partitions_of_a_windowed_view_get_a_warning(tmp_path, caplog):
         cluster.add_partitions("hours", 3, validate_only=False)
         prepare_outputs(cluster, app.plan())
     assert "hours has 3 partitions instead of 2" in caplog.text
+
+
+def windows(address, directory, **options):
+    app = App("pages", settings={"bootstrap.servers": address, "state.dir": str(directory)})
+    pages = app.stream("views").group_by_key().window(tumbling(timedelta(seconds=1)))
+    pages.aggregate("counts", n=count()).to("counts", **options)
+    return app
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_compacted", [False, True], ids=["auto-created", "compacted"])
+def test_latest_has_all_windows_and_each_group_has_one_partition(tmp_path, is_compacted):
+    with small_broker(tmp_path / "broker", {"num.partitions": "5"}) as broker:
+        make_topic(address := f"127.0.0.1:{broker.port}", "views", 1)
+        if is_compacted:
+            Admin(Connection.build(address, "")).create_topic("counts", 5, 1, {"cleanup.policy": "compact"})
+        producer = Producer({"bootstrap.servers": address})
+        start_ms = int(time.time() - 100) * 1000
+        for seconds in [0, 1, 2, 60], [1]:
+            for second, page in product(seconds, "abc"):
+                producer.produce("views", "{}", page, timestamp=start_ms + second * 1000)
+            assert producer.flush(30) == 0
+            windows(address, tmp_path / "state", create=is_compacted).run(http="", once=True)
+        with connect(address) as database:
+            rows = database.query("SELECT key, _partition, n FROM latest('counts') ORDER BY key, window_start").rows()
+    assert rows == [(page, partition_of(page.encode(), 5), n) for page in "abc" for n in (1, 2, 1)]

@@ -215,6 +215,9 @@ def _named_parts(names: Sequence[str], setting: str, key: Any, value: Any) -> di
         )
     if is_swapped:
         raise ValueError(f"{setting} must list the columns in the order of the record's key. {_REGROUPED}")
+    start, end = fields.get("window_start"), fields.get("window_end")
+    if start != end and end is not None and parts.get("window_start") == end:
+        raise ValueError(f"its key has a session's end: {setting} must name window_end instead of window_start")
     return parts
 
 

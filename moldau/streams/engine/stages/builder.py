@@ -104,6 +104,7 @@ class StageBuilder:
             flow.sinks.write_many = engine.write_many
             flow.sinks.write_rows = engine.write_rows
         flow.sinks.renumberings = self._plan.renumberings
+        flow.sinks.window_keys = self._plan.window_keys
         flow.sinks.ordered = {output for output in self._plan.ordered_outputs if engine.partitions[output] == senders}
         self.flows[topic].append(flow)
         self._attach_targets(flow, senders)

@@ -29,9 +29,10 @@ from moldau.core.base.errors import MoldauError
 from moldau.core.protocol.batch import RecordBatch
 from moldau.serialization.changes.incomplete_topics import find_loss
 from moldau.streams.columnar.records import columns
+from moldau.streams.dsl.topology import ANY_TOPIC
 from moldau.streams.editing.errors import REBUILD, RebuildInterrupted
 from moldau.streams.editing.manifest import Manifest
-from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph
+from moldau.streams.editing.program_graph import ProgramGraph
 from moldau.streams.editing.storage import Chunk, TaskProgress, TopicExtent, Write, whole_topic
 from moldau.streams.engine.engine import Partition
 from moldau.streams.engine.topic_formats import SchemaIds

@@ -16,11 +16,11 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.errors import error_text
 from moldau.client.pipeline.reports import RestoreProgress
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
+from moldau.streams.dsl.topology import ANY_TOPIC
 from moldau.streams.editing.decision import OnEdit
 from moldau.streams.editing.editor import ProgramEditor
 from moldau.streams.editing.errors import KEEP_STATE, REBUILD, RebuildInterrupted, with_commands
 from moldau.streams.editing.manifest import Manifest
-from moldau.streams.editing.program_graph import ANY_TOPIC
 from moldau.streams.editing.replay import ReplayResources
 from moldau.streams.editing.report import EditReport, edit_report
 from moldau.streams.editing.severity import Severity
@@ -28,7 +28,7 @@ from moldau.streams.errors import StateMismatch, WriteFailed
 from moldau.streams.execution.stream_time import EngineClock
 from moldau.streams.execution.user_loop import UserLoop
 from moldau.streams.runtime.edits.cluster_storage import ClusterStorage
-from moldau.streams.runtime.route_targets import RouteTargets
+from moldau.streams.runtime.output_metadata import OutputMetadata
 from moldau.streams.runtime.state_restorer import RestoreDisplay
 from moldau.streams.runtime.worker_context import ProgramContext
 from moldau.streams.state.size_limit import SizeLimit
@@ -194,7 +194,9 @@ class EditGuard:
         limit = SizeLimit.from_settings(self._program.connection.settings)
         self._storage = ClusterStorage(self._program, cluster)
         self._is_recorded = False
-        registry.formats.topic_exists = self._route_check()
+        outputs = OutputMetadata(self._program.connection)
+        registry.formats.topic_exists = self._route_check(outputs)
+        registry.formats.partition_count = outputs.partition_count
         incomplete = self._program.incomplete
         return ReplayResources(
             registry.formats,
@@ -210,18 +212,17 @@ class EditGuard:
             checkpoint_s=options.rebuild_checkpoint_ms / 1000,
         )
 
-    def _route_check(self) -> Callable[[str], bool]:
+    def _route_check(self, outputs: OutputMetadata) -> Callable[[str], bool]:
         """Return a function that checks whether an output topic exists. It is for topics chosen at run time.
 
         A rebuild of the state must know all output topics. If a stateful program does not declare them, the returned
         function therefore saves each topic's name.
         """
-        targets = RouteTargets(self._program.connection)
         graph = self._editor.graph
 
         def exists(topic: str) -> bool:
-            if is_present := targets.exists(topic):
+            if is_present := outputs.exists(topic):
                 self._storage.manifests.add_route(topic)
             return is_present
 
-        return exists if ANY_TOPIC in graph.sinks and graph.stages else targets.exists
+        return exists if ANY_TOPIC in graph.sinks and graph.stages else outputs.exists

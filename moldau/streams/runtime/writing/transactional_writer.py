@@ -290,7 +290,7 @@ class TransactionalWriter:
         """
         count = count_of(keys)
         if not self._buffers_changelogs:
-            return self.write_many(topic, as_list(keys)[:-1], as_list(values)[:-1], None, partition)
+            return self.write_many(topic, as_list(keys)[:-1], as_list(values)[:-1], None, [partition] * (count - 1))
         self._begin_buffered()
         self._changelogs.add((topic, partition), keys, values, written)
         self.counts[topic] += count
@@ -331,7 +331,7 @@ class TransactionalWriter:
         keys: Sequence[bytes | None],
         values: Sequence[bytes | None],
         times: Sequence[int] | None,
-        partition: int,
+        partitions: Sequence[int],
     ) -> int:
         """Write records in bulk, without a Python call for each, and return how many were written.
 
@@ -350,7 +350,7 @@ class TransactionalWriter:
         results: list[None] = []  # counts the successful calls, even if a later call raises
         with suppress(KafkaException, BufferError, TypeError):  # a null timestamp raises TypeError
             self.begin()
-            options = repeat(partition), repeat(None), repeat(None)
+            options = partitions, repeat(None), repeat(None)
             calls = map(self._producer.produce, repeat(topic), values, keys, *options, times or repeat(0))
             # A changelog is written just before the commit. Flush its records in bursts, which keeps librdkafka's
             # thread from spinning.
@@ -366,7 +366,7 @@ class TransactionalWriter:
             self._size += _WRITE_BYTES * count + size
         if count and self.can_repeat:
             timestamps: Iterable[int | None] = times or repeat(None)
-            self._writes.append(zip(repeat(topic, count), keys, values, timestamps, repeat(partition), strict=False))
+            self._writes.append(zip(repeat(topic, count), keys, values, timestamps, partitions, strict=False))
         return count
 
     def _rejected(self, topic: str, reason: str) -> Unwritable:

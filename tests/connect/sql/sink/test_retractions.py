@@ -60,3 +60,24 @@ def test_a_retraction_is_never_stored(
     assert sorted(target.sql("SELECT id, coalesce(paid, 0) FROM t")) == rows
     assert sink.counts["skipped_retractions"] == skipped
     assert "may keep outdated results" in caplog.text
+
+
+def test_a_sessions_end_is_not_stored_as_its_start(sqlite: Target) -> None:
+    sqlite.sql("CREATE TABLE t (page text, window_start int, window_end int, PRIMARY KEY (page, window_start))")
+    settings = {"name": "sink", "connector.class": "JdbcSink", "topics": "t", "connection.url": sqlite.url}
+    config = validate_config(settings | UPSERT | {"pk.fields": "page,window_start"}, WorkerSettings({}))
+    place = TopicPartition("t", 0)
+    value = b'{"page":"a","window_start":10,"window_end":80}'
+    keys = [b'["a",10]', b'["a",80]']
+    messages = [Message(topic="t", partition=0, offset=at, key=key, value=value) for at, key in enumerate(keys)]
+    sink: Any = config.make()
+    try:
+        sink.start()
+        sink.open([place])
+        conversion = SinkConversion(config, config.make_chain(), takes_rows=sink.takes_rows, tolerates=False)
+        sink.put(conversion.convert(messages[:1], {place: 1}).records)
+        with pytest.raises(Exception, match="must name window_end instead of window_start"):
+            sink.put(conversion.convert(messages[1:], {place: 2}).records)
+    finally:
+        sink.stop()
+    assert sqlite.sql("SELECT * FROM t") == [("a", 10, 80)]

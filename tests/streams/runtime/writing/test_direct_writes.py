@@ -145,7 +145,7 @@ def test_a_large_transaction_suspends_direct_writes(program: Program, requests: 
     assert len(requests) == 1
     program.commit(b"direct")
     program.writer.write(program.name, b"key", b"buffered", partition=0)
-    assert program.writer.write_many(program.name, large, large, None, 0) == len(large)
+    assert program.writer.write_many(program.name, large, large, None, [0] * len(large)) == len(large)
     program.commit()
     assert len(requests) == 2
     expected = [b"first", *large, *[b"small"] * RESUME_COMMITS_MIN, b"direct", b"buffered", *large]

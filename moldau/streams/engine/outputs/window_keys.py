@@ -1,0 +1,51 @@
+"""Adds the window to the keys of results; see `dsl/window_keys.py`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import cache, partial
+from typing import Any
+
+import msgspec
+import polars as pl
+
+from moldau.core.protocol.partitioner import partition_of
+from moldau.streams.columnar.keys import partitions_of, plain_key
+from moldau.streams.dsl.topology import Grouping
+from moldau.streams.dsl.values.field_types import FieldType
+
+_to_json = msgspec.json.Encoder().encode
+
+
+def keys_with_windows(group: Grouping, keys: pl.Series, times: pl.Series) -> list[bytes | None]:
+    """Return the keys that `with_key` would build from the group's fields and the window's `key_bound`.
+
+    `keys` has the key of each result's group, and `times` has the results' timestamps. A null key stays null. Only a
+    left join on a null field gives one.
+    """
+    assert group.window is not None
+    rows = zip(keys.to_list(), map(cache(group.window.key_bound), times.to_list()), strict=True)
+    if len(group.kinds) > 1:
+        return [None if key is None else b"%b,%d]" % (key[:-1], bound) for key, bound in rows]
+    (kind,) = group.kinds.values()
+    read = _part_reader(kind)
+    part_of = partial(_nullable_part, read) if group.has_nulls else read
+    return [None if key is None else _to_json((part_of(key), bound)) for key, bound in rows]
+
+
+def group_partitions(keys: pl.Series, count: int) -> list[int]:
+    """Return the partition of each group's key, or -1 for a null key."""
+    if keys.null_count():
+        return [-1 if key is None else partition_of(key, count) for key in keys]
+    return partitions_of(keys, count).tolist()  # type: ignore[no-any-return]
+
+
+def _nullable_part(read: Callable[[bytes], Any], key: bytes) -> Any:
+    return None if (plain := plain_key(key)) is None else read(plain)
+
+
+def _part_reader(kind: FieldType) -> Callable[[bytes], Any]:
+    """Return a function that converts a key of one field to a value for a JSON array. It undoes `key_of`."""
+    if kind.fields or kind.family == "list" or kind.stored in (int, float, bool):
+        return msgspec.Raw
+    return bytes if kind.stored is bytes else bytes.decode

@@ -1,0 +1,275 @@
+"""With the newest defaults, each window in an output topic has its own key, in the partition of its group."""
+
+import enum
+import json
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from uuid import UUID
+
+import msgspec
+import pytest
+
+from moldau.core.protocol.partitioner import partition_of
+from moldau.serialization.retractions import is_retraction
+from moldau.streams import (
+    App,
+    TestDriver,
+    calendar,
+    col,
+    count,
+    count_distinct,
+    hopping,
+    session,
+    sliding,
+    tumbling,
+    when,
+)
+from moldau.streams.dsl.windows import Session
+
+NOW = 1_800_000_000_000
+MINUTE = timedelta(minutes=1)
+HOUR_MS = 3_600_000
+PARTITIONS = 4
+OLD_KEYS = {"moldau.window.keys": "false"}
+
+
+class View(msgspec.Struct):
+    page: str
+    at: int
+
+
+class Page(msgspec.Struct):
+    title: str
+
+
+class Color(enum.Enum):
+    RED = "red"
+
+
+class Level(enum.IntEnum):
+    LOW = 1
+
+
+def views(app):
+    return app.stream("views", value=View, timestamp="at")
+
+
+def counts(app, window=None, column=None, **options):
+    grouped = views(app).group_by("page").window(window or tumbling(MINUTE), **options)
+    return grouped.aggregate("counts", n=column or count())
+
+
+def started(app):
+    return TestDriver(app, partitions=PARTITIONS, now_ms=NOW + 100 * HOUR_MS)
+
+
+def send(driver, seconds, pages="abc"):
+    for second in seconds:
+        for page in pages:
+            driver.send("views", View(page, NOW + second * 1000), partition=0)
+
+
+def keys_of(records):
+    return [record.key for record in records]
+
+
+def keys_of_minutes(page, *minutes):
+    return [b'["%b",%d]' % (page, NOW + minute * 60_000) for minute in minutes]
+
+
+@pytest.mark.parametrize("emit", ["close", "update"])
+@pytest.mark.parametrize(
+    ("window", "column"),
+    [
+        (tumbling(MINUTE), count()),
+        (tumbling(MINUTE), count_distinct("at")),
+        (hopping(2 * MINUTE, every=MINUTE), count()),
+        (calendar("day", "Europe/Berlin"), count()),
+        (session(MINUTE), count()),
+        (session(MINUTE, timestamp="last_record"), count()),
+        (sliding(MINUTE), count()),
+    ],
+    ids=repr,
+)
+def test_a_key_has_the_group_and_the_window_and_the_group_chooses_the_partition(window, column, emit):
+    app = App("test")
+    counts(app, window, column, emit=emit).to("out")
+    driver = started(app)
+    send(driver, [0, 100, 30 * 3600, 50, 60 * 3600])
+    records = driver.read("out")
+    assert any("moldau.revision" in dict(record.headers) for record in records)
+    for record in records:
+        row = record.json()
+        bound = "window_end" if isinstance(window, Session) else "window_start"
+        assert json.loads(record.key) == [row["page"], row[bound]]
+        assert record.partition == partition_of(row["page"].encode(), PARTITIONS)
+
+
+@pytest.mark.parametrize("has_nulls", [False, True])
+@pytest.mark.parametrize("fields", [["part"], ["part", "at"]])
+@pytest.mark.parametrize(
+    "values",
+    [
+        ["a", 'é"\n', "\\N", "7", "[1]", ""],
+        [7, -1],
+        [1.5, -0.0],
+        [True],
+        [b"\xff", b"\\N"],
+        [Decimal("1.50")],
+        [date(2025, 3, 30)],
+        [datetime(2025, 3, 30, tzinfo=UTC)],
+        [UUID(int=5)],
+        [Color.RED],
+        [Level.LOW],
+        [Page("x")],
+    ],
+    ids=lambda values: type(values[0]).__name__,
+)
+def test_a_key_equals_that_of_with_key(values, fields, has_nulls):
+    row = msgspec.defstruct("Row", [("part", type(values[0]) | None), ("at", int)])
+    app = App("test")
+    groups = app.stream("views", value=row, timestamp="at").group_by(*fields)
+    results = (groups.with_nulls() if has_nulls else groups).window(tumbling(MINUTE)).aggregate("counts", n=count())
+    results.to("out")
+    results.with_key([*fields, "window_start"]).to("chosen")
+    driver = started(app)
+    for value in [*values, None]:
+        driver.send("views", row(value, NOW))
+    driver.send("views", row(values[0], NOW + HOUR_MS))
+    keys = sorted(keys_of(driver.read("out")))
+    assert keys == sorted(keys_of(driver.read("chosen")))
+    assert len(keys) == len(values) + has_nulls
+
+
+async def doubled(row) -> dict:
+    return {"twice": 2 * row.n}
+
+
+def joined_with_computed_table(app, results):
+    titles = app.stream("pages", value=Page).group_by("title").aggregate("titles", uses=count())
+    return results.join(titles, on="page", how="left")
+
+
+STEPS = {
+    "select": lambda _, results: results.select(total="n"),
+    "map": lambda _, results: results.filter(col("n") > 0).map(lambda row: {"twice": 2 * row.n}, value=dict),
+    "async map": lambda _, results: results.map(doubled, name="double"),
+    "lookup": lambda app, results: results.join(app.table("pages", value=Page), on="page", how="left"),
+    "lookup by key": lambda app, results: results.join(app.table("pages", value=Page), how="left"),
+    "global lookup": lambda app, results: results.join(app.global_table("pages", value=Page), on="n", how="left"),
+    "lookup in a computed table": joined_with_computed_table,
+}
+
+
+@pytest.mark.parametrize("steps", STEPS.values(), ids=STEPS.keys())
+def test_later_steps_keep_the_window_in_the_key(steps):
+    app = App("test")
+    steps(app, counts(app)).to("out")
+    driver = started(app)
+    send(driver, [0, 60, 600, 30], pages="a")
+    driver.advance(timedelta(seconds=20))
+    assert keys_of(driver.read("out")) == keys_of_minutes(b"a", 0, 1, 0)
+    driver.close()
+
+
+def test_a_left_join_on_a_null_field_has_no_key():
+    app = App("test")
+    results = counts(app).with_columns(page=when(col("page") == "a").then(col("page")))
+    results.join(app.table("pages", value=Page), on="page", how="left").to("out")
+    driver = started(app)
+    send(driver, [0, 600], pages="ab")
+    driver.advance(timedelta(seconds=20))
+    assert set(keys_of(driver.read("out"))) == {*keys_of_minutes(b"a", 0), None}
+
+
+def test_a_reduced_value_has_its_window_in_the_key():
+    app = App("test")
+    views(app).group_by("page").window(tumbling(MINUTE)).reduce("last", lambda _, view: view).to("out")
+    driver = started(app)
+    send(driver, [0, 60, 600], pages="a")
+    assert keys_of(driver.read("out")) == keys_of_minutes(b"a", 0, 1)
+
+
+@pytest.mark.parametrize("topics", [[], ["out-a", "out-b"]])
+def test_a_route_has_the_window_in_its_keys(topics):
+    app = App("test")
+    counts(app).to("out-" + col("page"), topics=topics)
+    driver = started(app)
+    send(driver, [0, 60, 600], pages="ab")
+    for page in "ab":
+        records = driver.read(f"out-{page}")
+        assert keys_of(records) == keys_of_minutes(page.encode(), 0, 1)
+        assert {record.partition for record in records} == {partition_of(page.encode(), PARTITIONS)}
+
+
+def test_chosen_keys_and_later_groups_have_no_window():
+    app = App("test")
+    results = counts(app)
+    results.with_key("page").select("n").to("chosen")
+    results.join(app.table("pages", value=Page), on="n", how="left").to("joined")
+    results.to("declared", key_format="json")
+    results.group_by_key().aggregate("windows", n=count()).to("regrouped")
+    driver = started(app)
+    send(driver, [0, 60, 600], pages="a")
+    assert keys_of(driver.read("chosen")) == [b"a", b"a"]
+    assert keys_of(driver.read("joined")) == [b"1", b"1"]
+    assert keys_of(driver.read("declared")) == [b'"a"', b'"a"']
+    assert [(record.key, record.json()["n"]) for record in driver.read("regrouped")] == [(b"a", 2)]
+
+
+def test_a_retraction_has_the_key_of_its_result():
+    app = App("test")
+    counts(app).filter(col("n") < 2).map(lambda row: row.n, value=int).to("out")
+    driver = started(app)
+    send(driver, [0, 600, 30], pages="a")
+    records = driver.read("out")
+    assert keys_of(records) == keys_of_minutes(b"a", 0, 0)
+    assert [is_retraction(record.headers) for record in records] == [False, True]
+
+
+def program(settings, topics=("out",), least=0):
+    app = App("test", settings=settings)
+    results = counts(app).filter(col("n") > least)
+    for topic in topics:
+        results.to(topic)
+    return app
+
+
+@pytest.mark.parametrize("rebuild", [False, True])
+def test_a_written_output_keeps_its_keys_and_a_new_one_gets_the_window(rebuild, caplog):
+    driver = started(program(OLD_KEYS))
+    send(driver, [0, 600], pages="a")
+    driver.restart(program({}, ["out", "new"]), rebuild=rebuild)
+    driver.restart(program({}, ["out", "new"]))
+    send(driver, [30], pages="a")
+    assert keys_of(driver.read("out")) == [b"a", b"a"]
+    assert set(keys_of(driver.read("new"))) == set(keys_of_minutes(b"a", 0))
+    assert "output 'out' keeps its keys without the window" in caplog.text
+    assert "output 'new' keeps" not in caplog.text
+
+
+def test_a_start_without_the_setting_does_not_change_the_keys(caplog):
+    driver = started(program({}))
+    send(driver, [0, 600], pages="a")
+    driver.restart(program(OLD_KEYS))
+    send(driver, [30], pages="a")
+    assert keys_of(driver.read("out")) == keys_of_minutes(b"a", 0, 0)
+    assert "output 'out' keeps its keys with the window" in caplog.text
+
+
+def test_a_program_that_has_read_nothing_follows_the_setting(caplog):
+    driver = started(program(OLD_KEYS))
+    driver.restart(program({}))
+    send(driver, [0, 600], pages="a")
+    assert keys_of(driver.read("out")) == keys_of_minutes(b"a", 0)
+    assert "keeps its keys" not in caplog.text
+
+
+def test_a_rebuild_corrects_a_window_under_its_key_and_in_its_partition():
+    driver = started(program({}, least=1))
+    send(driver, [0, 1, 60, 600])
+    driver.read("out")
+    driver.restart(program({}), rebuild=True)
+    written = sorted((record.key, record.partition) for record in driver.read("out"))
+    pages = [b"a", b"b", b"c"]
+    assert written == [(*keys_of_minutes(page, 1), partition_of(page, PARTITIONS)) for page in pages]
