@@ -11,6 +11,7 @@ from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.aggregation.partial.spilled_rows import group_order
 from moldau.streams.columnar.keys import group_key, group_keys, plain_key
 from tests.support.scale import only_in_prove
+from tests.support.window_keys import group_of
 
 pytestmark = pytest.mark.slow
 
@@ -59,8 +60,9 @@ def test_null_groups_are_restored_spilled_and_queried(window, extra):
     assert [row["name"] for row in view.rows(start=(None,), first=2)] == [None, ""]
     assert [row["name"] for row in view.rows(start="")] == list(KEYS)[1:]
     driver.advance(60 * SECOND)
-    results = {record.key: (record.json()["name"], record.json()["n"]) for record in driver.read("out")}
-    assert results == {key: (name, 2) for name, key in KEYS.items()}
+    key_of = group_of if window else bytes
+    results = {key_of(record.key): (record.json()["name"], record.json()["n"]) for record in driver.read("out")}
+    assert results == {name if window else key: (name, 2) for name, key in KEYS.items()}
     driver.close()
 
 

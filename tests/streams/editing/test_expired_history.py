@@ -70,7 +70,7 @@ def test_a_new_output_gets_no_window_that_lacks_records():
     driver = with_records(windowed(tumbling(TWO_MINUTES), is_edited=False))
     with expired(START + MINUTE):
         driver.restart(windowed(tumbling(TWO_MINUTES), is_edited=True, output="new"), rebuild=True)
-    assert written(driver, "cents", "new") == [("x", 10), ("x", 20)]
+    assert written(driver, "cents", "new") == [(f'["x",{START + at * MINUTE}]', at) for at in (10, 20)]
 
 
 def test_code_that_has_run_starts_although_it_cannot_be_rebuilt(caplog):

@@ -7,7 +7,18 @@ import pytest
 from moldau.streams import TaskFailed, TestDriver, col
 from moldau.streams.editing.replay import Replay
 from tests.streams.editing.interruptions import rebuild_beside
-from tests.streams.editing.test_edits import MINUTE, START, Account, large, program, started, totals, windows, written
+from tests.streams.editing.test_edits import (
+    MINUTE,
+    START,
+    Account,
+    large,
+    ones_at,
+    program,
+    started,
+    totals,
+    windows,
+    written,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -78,7 +89,7 @@ def test_results_of_an_earlier_round_are_due_until_the_old_version_has_passed_th
     driver.send("in", Account("x", 1), at=START + last_minute * MINUTE)
     driver.read("out")
     driver.restart(windows(1), rebuild=True)
-    assert written(driver, "window_start") == [("x", START + minute * MINUTE) for minute in starts]
+    assert written(driver, "n") == ones_at(*starts)
 
 
 def test_the_keys_of_another_producer_get_no_tombstones():

@@ -12,6 +12,7 @@ from moldau.streams.engine.handover import Handover
 from moldau.streams.state.memory_budget import MemoryBudget
 from tests.streams.editing.interruptions import Killed, rebuild_beside
 from tests.streams.editing.test_edits import MINUTE, START, Account, started, windows, written
+from tests.support.window_keys import group_of
 
 pytestmark = pytest.mark.slow
 
@@ -71,7 +72,7 @@ def send(driver, key, after_ms=0, topic="in"):
 
 def all_keys(driver):
     driver.advance(HOUR)
-    return "".join(sorted(record.key.decode() for record in driver.read("out")))
+    return "".join(sorted(group_of(record.key) for record in driver.read("out")))
 
 
 @pytest.mark.parametrize("steps", [timers, sessions, left_join, lookup, merged])
@@ -98,10 +99,10 @@ def test_a_longer_grace_repeats_nothing(steps, options, rebuild):
         send(driver, key, minute * MINUTE)
         send(driver, "z", minute * MINUTE, "other")
     rebuild(driver, program(steps, grace=10, **options))
-    assert written(driver, "bank") == [("a", "a")]
+    assert [(group_of(key.encode()), bank) for key, bank in written(driver, "bank")] == [("a", "a")]
     for topic in "in", "other":
         send(driver, topic, 30 * MINUTE, topic)
-    assert written(driver, "bank") == [("b", "b")]
+    assert [(group_of(key.encode()), bank) for key, bank in written(driver, "bank")] == [("b", "b")]
 
 
 def test_a_pair_does_not_close_the_earlier_rows_of_a_join():

@@ -28,6 +28,7 @@ from moldau.streams.engine.handover import Handover
 from moldau.streams.execution.stream_time import EngineClock
 from moldau.streams.tracing.memory import TraceMemory
 from tests.support.traces import Recording, current_request, linked, request_headers
+from tests.support.window_keys import group_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:.*state")]
 
@@ -142,7 +143,7 @@ def counted(_, orders):
 
 
 def origins(recording, driver, key: bytes) -> list:
-    return [recording.origin(record.headers) for record in driver.read("out") if record.key == key]
+    return [recording.origin(record.headers) for record in driver.read("out") if group_of(record.key) == key.decode()]
 
 
 @pytest.mark.parametrize("build", [counted, lambda app, orders: counted(app, app.table("orders", value=Order))])
