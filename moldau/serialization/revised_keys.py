@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable
 
 WINDOW_KEYS_ADVICE = (
-    "it needs a new topic and moldau.window.keys=true, as in the defaults of 0.7. If it chooses its keys, they must "
-    "include window_start"
+    "call with_key() with the group's fields and window_start, write to a new topic with create=True, and rebuild"
 )
 COARSE_KEYS = (
     "a revised result replaces another result that has the same key. If a Python program writes these windows, "

@@ -150,11 +150,18 @@ def joined_with_computed_table(app, results):
     return results.join(titles, on="page", how="left")
 
 
+def looked_up(app, results, on):
+    return results.join(app.table("pages", value=Page), on=on, how="left")
+
+
 STEPS = {
     "select": lambda _, results: results.select(total="n"),
     "map": lambda _, results: results.filter(col("n") > 0).map(lambda row: {"twice": 2 * row.n}, value=dict),
     "async map": lambda _, results: results.map(doubled, name="double"),
     "lookup": lambda app, results: results.join(app.table("pages", value=Page), on="page", how="left"),
+    "lookup by another field": lambda app, results: looked_up(app, results, "n"),
+    "lookup of a renamed field": lambda app, results: looked_up(app, results.select(url="page"), "url"),
+    "lookup of a dict": lambda app, results: looked_up(app, results.map(msgspec.structs.asdict, value=dict), "page"),
     "lookup by key": lambda app, results: results.join(app.table("pages", value=Page), how="left"),
     "global lookup": lambda app, results: results.join(app.global_table("pages", value=Page), on="n", how="left"),
     "lookup in a computed table": joined_with_computed_table,
@@ -174,12 +181,23 @@ def test_later_steps_keep_the_window_in_the_key(steps):
 
 def test_a_left_join_on_a_null_field_has_no_key():
     app = App("test")
-    results = counts(app).with_columns(page=when(col("page") == "a").then(col("page")))
-    results.join(app.table("pages", value=Page), on="page", how="left").to("out")
+    results = counts(app).select(url=when(col("page") == "a").then(col("page")))
+    looked_up(app, results, "url").to("out")
     driver = started(app)
     send(driver, [0, 600], pages="ab")
     driver.advance(timedelta(seconds=20))
     assert set(keys_of(driver.read("out"))) == {*keys_of_minutes(b"a", 0), None}
+
+
+def test_a_lookup_by_a_part_of_the_group_keeps_the_whole_group_in_the_key():
+    app = App("test")
+    groups = views(app).group_by("page", odd=col("at") % 2).window(tumbling(MINUTE))
+    looked_up(app, groups.aggregate("counts", n=count()), "page").filter(col("n") < 2).to("out")
+    driver = started(app)
+    for offset_ms in 0, 1, HOUR_MS, 3:
+        driver.send("views", View("a", NOW + offset_ms))
+    written = [(json.loads(record.key), is_retraction(record.headers)) for record in driver.read("out")]
+    assert sorted(written) == [(["a", 0, NOW], False), (["a", 1, NOW], False), (["a", 1, NOW], True)]
 
 
 def test_a_reduced_value_has_its_window_in_the_key():
@@ -206,13 +224,11 @@ def test_chosen_keys_and_later_groups_have_no_window():
     app = App("test")
     results = counts(app)
     results.with_key("page").select("n").to("chosen")
-    results.join(app.table("pages", value=Page), on="n", how="left").to("joined")
     results.to("declared", key_format="json")
     results.group_by_key().aggregate("windows", n=count()).to("regrouped")
     driver = started(app)
     send(driver, [0, 60, 600], pages="a")
     assert keys_of(driver.read("chosen")) == [b"a", b"a"]
-    assert keys_of(driver.read("joined")) == [b"1", b"1"]
     assert keys_of(driver.read("declared")) == [b'"a"', b'"a"']
     assert [(record.key, record.json()["n"]) for record in driver.read("regrouped")] == [(b"a", 2)]
 
@@ -255,6 +271,12 @@ def test_a_start_without_the_setting_does_not_change_the_keys(caplog):
     send(driver, [30], pages="a")
     assert keys_of(driver.read("out")) == keys_of_minutes(b"a", 0, 0)
     assert "output 'out' keeps its keys with the window" in caplog.text
+
+
+@pytest.mark.parametrize(("topics", "warnings"), [(["out", "out"], 1), (["out", "new"], 0)])
+def test_several_outputs_of_windows_to_one_topic_are_reported(topics, warnings, caplog):
+    started(program({}, topics)).restart(program({}, topics))
+    assert caplog.text.count("several steps write windows to out") == warnings
 
 
 def test_a_program_that_has_read_nothing_follows_the_setting(caplog):

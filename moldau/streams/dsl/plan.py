@@ -23,7 +23,6 @@ from moldau.streams.dsl.topology import (
     ANY_TOPIC,
     REGISTRY_FORMATS,
     AggregationNode,
-    Grouping,
     InputNode,
     JoinNode,
     NewTopic,
@@ -37,7 +36,7 @@ from moldau.streams.dsl.topology import (
 from moldau.streams.dsl.values.rounding import DecimalRounding
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.dsl.view_outputs import declared_views
-from moldau.streams.dsl.window_keys import window_outputs
+from moldau.streams.dsl.window_keys import WindowKey, window_outputs
 from moldau.streams.dsl.windowing import check_early_results
 
 REORDER_ADVICE = (
@@ -214,9 +213,9 @@ class ExecutionPlan:
         return self.stored_window_keys.get(topic, self.time_rules.has_window_keys)
 
     @property
-    def window_keys(self) -> dict[TopologyNode, Grouping]:
-        """The sinks and routes that add the window to each key, with the grouping of their results."""
-        return {each.what: each.group for each in window_outputs(self.steps) if self.has_window_keys(each.topic)}
+    def window_keys(self) -> dict[TopologyNode, WindowKey]:
+        """The sinks and routes that add the window to each key."""
+        return {each.what: each.key for each in window_outputs(self.steps) if self.has_window_keys(each.topic)}
 
     def stored_name(self, name: str) -> str:
         """Return the name under which a step stores its state."""

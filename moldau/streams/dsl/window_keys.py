@@ -14,17 +14,32 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from moldau.streams.dsl.stateless import RouteNode
-from moldau.streams.dsl.topology import ANY_TOPIC, Grouping, JoinNode, OperatorNode, SinkNode, Step, lookup_of
+from moldau.streams.dsl.topology import ANY_TOPIC, JoinNode, OperatorNode, SinkNode, Step, lookup_of
 from moldau.streams.dsl.values.expression_types import type_of
-from moldau.streams.dsl.values.expressions import Expr, FieldExpr
+from moldau.streams.dsl.values.expressions import Expr
+from moldau.streams.dsl.values.schema import FieldType
 from moldau.streams.dsl.windowing import aggregation_of
+from moldau.streams.dsl.windows import Window
+
+
+class WindowKey(NamedTuple):
+    """Describes the keys to which an output adds `window`.
+
+    `kinds` has the type of each part, and `has_nulls` says whether a key may stand for null. If a lookup has replaced
+    the group's key, the output first builds it again from `fields`.
+    """
+
+    window: Window
+    kinds: Sequence[FieldType]
+    has_nulls: bool
+    fields: Sequence[str] = ()
 
 
 class WindowOutput(NamedTuple):
-    """A sink, or a route without declared topics, that writes the results of the windows of `group`."""
+    """A sink, or a route without declared topics, that writes the results of windows."""
 
     what: SinkNode | RouteNode
-    group: Grouping
+    key: WindowKey
 
     @property
     def topic(self) -> str:
@@ -32,7 +47,7 @@ class WindowOutput(NamedTuple):
 
 
 def window_outputs(steps: Iterable[Step]) -> Iterator[WindowOutput]:
-    """Yield the outputs that get windows under the keys of their groups.
+    """Yield the outputs that get the results of windows, with keys that the program has not chosen.
 
     An output with a `key_format` is left out, because its `key_type` declares the parts of the key.
     """
@@ -40,24 +55,29 @@ def window_outputs(steps: Iterable[Step]) -> Iterator[WindowOutput]:
         what = step.what
         if not isinstance(what, SinkNode | RouteNode) or step.next or what.key_format is not None:
             continue
-        if group := _windowed_grouping(step):
-            yield WindowOutput(what, group)
+        if key := _window_key(step):
+            yield WindowOutput(what, key)
 
 
-def _windowed_grouping(step: Step) -> Grouping | None:
-    """Return the grouping whose windows have given a step's records their keys and timestamps, or None."""
-    lookups = []
+def _window_key(output: Step) -> WindowKey | None:
+    """Describe an output's keys, or return None unless each of its records stands for the result of a window."""
+    step = output
+    joined: list[FieldType] = []  # the types of the last lookup's key
     while (aggregation := aggregation_of(step)) is None:
         is_passed = step.what.passes_records if isinstance(step.what, OperatorNode) else not step.is_rekeyed
         if not is_passed or step.previous is None:
             return None
-        if on := _join_key(step):
-            schema = step.previous.value.schema
-            lookups.append([(expr.name, type_of(expr, schema)) if isinstance(expr, FieldExpr) else None for expr in on])
+        joined = joined or [type_of(part, step.previous.value.schema) for part in _join_key(step)]
         step = step.previous
     group = aggregation.group
-    keeps_keys = all(fields == list(group.kinds.items()) for fields in lookups)
-    return group if group.window is not None and keeps_keys else None
+    if group.window is None:
+        return None
+    if not joined:
+        return WindowKey(group.window, list(group.kinds.values()), group.has_nulls)
+    schema = output.value.schema
+    if all(name in schema and schema[name].has_column for name in group.kinds):
+        return WindowKey(group.window, [schema[name] for name in group.kinds], has_nulls=True, fields=list(group.kinds))
+    return WindowKey(group.window, joined, has_nulls=False)
 
 
 def _join_key(step: Step) -> Sequence[Expr]:

@@ -8,6 +8,7 @@ fingerprints are added at the next start. If that start uses `--rebuild`, all st
 from __future__ import annotations
 
 import logging
+from collections import Counter
 from collections.abc import Mapping
 from contextlib import ExitStack
 
@@ -130,7 +131,7 @@ class ProgramEditor:
             logger.warning("output %r: %s", topic, EDITED_STREAM)
         for topic in () if keeps else last.recreated_outputs:
             logger.warning("output %r: %s. --rebuild writes the rows again", topic, RECREATED.reason)
-        _warn_of_kept_keys(self.graph.plan)
+        _warn_of_window_keys(self.graph.plan)
         for topic in self.graph.sinks.keys() - {ANY_TOPIC}:
             if len(self.graph.table_sinks(topic)) > 1:
                 logger.warning("several tables write to %s, so one may delete another's row: merge them first", topic)
@@ -240,18 +241,25 @@ def _warn_of_earlier_rows(graph: ProgramGraph, storage: ProgramStorage) -> None:
             )
 
 
-def _warn_of_kept_keys(plan: ExecutionPlan) -> None:
-    """Warn about the outputs of windows whose keys differ from what the setting asks for."""
+def _warn_of_window_keys(plan: ExecutionPlan) -> None:
+    """Warn about the outputs whose keys differ from what the setting asks for, or do not tell their windows apart."""
     wanted = plan.time_rules.has_window_keys
-    for topic in sorted({output.topic for output in window_outputs(plan.steps)}):
+    outputs = Counter(output.topic for output in window_outputs(plan.steps))
+    for topic, count in sorted(outputs.items()):
         if plan.has_window_keys(topic) != wanted:
             logger.warning(
                 "output %r keeps its keys %s the window, because it has such records. For other keys, write to a new "
-                "topic. To end this warning, set %s=%s, or choose the keys with with_key()",
+                "topic with create=True, and rebuild. To end this warning, set %s=%s, or call with_key()",
                 topic,
                 "without" if wanted else "with",
                 WINDOW_KEYS,
                 "false" if wanted else "true",
+            )
+        elif wanted and count > 1 and topic != ANY_TOPIC:
+            logger.warning(
+                "several steps write windows to %s, so results with the same group and start replace each other in a "
+                "table: give each step its own topic, or choose the keys with with_key()",
+                topic,
             )
 
 

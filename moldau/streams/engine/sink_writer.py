@@ -33,8 +33,9 @@ from moldau.streams.dsl.renumbering import Renumbering
 from moldau.streams.dsl.sinks import TOPIC_END, EncodeNode
 from moldau.streams.dsl.stateless import RouteNode
 from moldau.streams.dsl.time_rules import FOREVER_MS, OUTPUT_AHEAD_MS
-from moldau.streams.dsl.topology import JSON, Grouping, SinkNode, TopologyNode
+from moldau.streams.dsl.topology import JSON, SinkNode, TopologyNode
 from moldau.streams.dsl.values.schema import ValueType
+from moldau.streams.dsl.window_keys import WindowKey
 from moldau.streams.engine.outputs.window_keys import group_partitions, keys_with_windows
 from moldau.streams.engine.removed_rows import TARGET
 from moldau.streams.engine.topic_formats import TopicFormats, ValueEncoder
@@ -64,7 +65,7 @@ class SinkWriter:
         self.write_rows: RowWriter | None = None  # a still faster one, for the rows of tables
         self.ordered: set[str] = set()  # Each task writes to its own partition of these topics.
         self.renumberings: Mapping[str, Renumbering] = {}  # by topic
-        self.window_keys: Mapping[TopologyNode, Grouping] = {}  # the outputs whose keys include the window
+        self.window_keys: Mapping[TopologyNode, WindowKey] = {}  # the outputs whose keys include the window
         self._tombstones: dict[SinkNode, deque[int]] = {}  # the indexes of the input tombstones still to write
 
     def hold_tombstones(self, sinks: Iterable[SinkNode], origins: Sequence[int]) -> None:
@@ -228,7 +229,7 @@ class SinkWriter:
         self, output: SinkNode | RouteNode, frame: pl.DataFrame, partition: int
     ) -> tuple[Sequence[bytes | None], Sequence[int]]:
         """Return the key and the partition with which each record is written. -1 leaves the choice to the producer."""
-        if (group := self.window_keys.get(output)) is None:
+        if (form := self.window_keys.get(output)) is None:
             return frame[KEY].to_list(), [partition] * frame.height
         count_of = self._formats.partition_count
         if isinstance(output, SinkNode):
@@ -236,7 +237,7 @@ class SinkWriter:
         else:
             rows = frame[KEY, TARGET].iter_rows()
             partitions = [-1 if key is None else partition_of(key, count_of(topic)) for key, topic in rows]
-        return keys_with_windows(group, frame[KEY], frame[TIME]), partitions
+        return keys_with_windows(form, frame[KEY], frame[TIME]), partitions
 
     def _may_renumber(self, output: SinkNode | RouteNode, frame: pl.DataFrame) -> bool:
         """Return whether a batch may need other revision numbers. The other batches can be written in bulk."""

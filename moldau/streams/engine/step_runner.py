@@ -232,6 +232,9 @@ class StepRunner:
         elif isinstance(sink, SinkNode) and sink.topic in self.sinks.ordered:
             for partition, rows in split_batch(batch, self.owners):
                 self.sinks.send(sink, rows, rejections, is_table=step.is_table, partition=partition)
+        elif (form := self.sinks.window_keys.get(sink)) and form.fields:
+            for keyed in attempted(batch, rejections, partial(keyed_by_fields, form.fields)):
+                self.sinks.send(sink, keyed, rejections, is_table=False)
         else:
             self.sinks.send(sink, batch, rejections, is_table=step.is_table)
 

@@ -70,8 +70,10 @@ class RecordFeeder:
         self._has_functions = any(calls_functions(root) for roots in worker.plan.sources.values() for root in roots)
         # The first few records are decoded in Python, because loading Numba would delay them by most of a second.
         self._records_before_kernels = KERNEL_RECORDS
-        # The tasks of these topics take the records of several partitions at once.
-        self._merged_topics = worker.plan.sources.keys() | worker.plan.joining_topics
+        # The tasks of these topics take the records of several partitions at once. An aggregation's task does not,
+        # although its topic is a joining topic if a global table is joined after it.
+        aggregated = {table.repartition for table in worker.plan.tables.values()}
+        self._merged_topics = worker.plan.sources.keys() | (worker.plan.joining_topics - aggregated)
         self.slow_until: dict[Partition, int] = {}  # feed records one at a time up to these offsets
 
     def add(self, fetched: Iterable[FetchedPartition]) -> None:

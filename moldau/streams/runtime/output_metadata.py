@@ -8,12 +8,14 @@ from __future__ import annotations
 import time
 
 from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.propagation import retry_while
 from moldau.client.config import Connection
 from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, require_permissions
 from moldau.client.errors import NotFound
 from moldau.streams.errors import WriteFailed
 
 _MISSING_S = 1.0  # how long to cache that a topic is missing
+_CREATION_S = 2.0  # how long to wait for a topic that the broker creates; the next session tries again
 _REMEMBERED_MAX = 10_000
 
 
@@ -44,7 +46,11 @@ class OutputMetadata:
             if not self.exists(topic):  # A producer's request for metadata lets the broker create the topic.
                 self._connection.producer({}).list_topics(topic, self._connection.timeout_s)
             try:
-                self._counts[topic] = len(self._cluster.new_topics([topic])[0].partitions)
+                (found,) = retry_while(NotFound, lambda: self._cluster.topics([topic]), _CREATION_S)
             except NotFound:
-                raise WriteFailed(f"topic {topic} does not exist, and the cluster does not auto-create it") from None
+                raise WriteFailed(
+                    f"topic {topic} does not exist, and the cluster does not auto-create it: create it, or pass "
+                    "create=True to to()"
+                ) from None
+            self._counts[topic] = len(found.partitions)
         return self._counts[topic]

@@ -326,11 +326,14 @@ class StreamWorker(WorkerContext):
                 if written:
                     require_permissions(self.connection, [RequiredAcl("write", TOPIC, topic) for topic in written])
                 wait_s = backoff.failed()
-                if self.once and backoff.tries == _ONCE_TRIES:
+                gives_up = self.once and backoff.tries == _ONCE_TRIES
+                if gives_up and not isinstance(error, WriteFailed):
                     raise
                 text = error.args[0].str() if isinstance(error, KafkaException) else str(error)
                 missing = self._missing_output(written)
                 text = with_limit_note(self.connection, f"{missing} ({text})" if missing else text)
+                if gives_up:  # WriteFailed is internal, and would be reported as a bug.
+                    raise MoldauError(text) from error
                 self.retried_error = reported_error(f"{text}; trying again")
                 logger.warning("%s; trying again in %.1f s", text, wait_s)
                 self.stopping.wait(wait_s)

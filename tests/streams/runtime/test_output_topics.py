@@ -10,7 +10,7 @@ from confluent_kafka import Producer
 from moldau.cli.main import run
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
-from moldau.core.base.errors import ConfigError
+from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.core.protocol.partitioner import partition_of
 from moldau.sql import connect
 from moldau.streams import App, count, tumbling
@@ -126,3 +126,35 @@ def test_latest_has_all_windows_and_each_group_has_one_partition(tmp_path, is_co
         with connect(address) as database:
             rows = database.query("SELECT key, _partition, n FROM latest('counts') ORDER BY key, window_start").rows()
     assert rows == [(page, partition_of(page.encode(), 5), n) for page in "abc" for n in (1, 2, 1)]
+
+
+@pytest.mark.slow
+def test_a_missing_output_of_windows_is_named(tmp_path, monkeypatch):
+    monkeypatch.setattr("moldau.streams.runtime.worker._ONCE_TRIES", 1)
+    with small_broker(tmp_path / "broker", {"auto.create.topics.enable": "false"}) as broker:
+        make_topic(address := f"127.0.0.1:{broker.port}", "views", 1)
+        producer = Producer({"bootstrap.servers": address})
+        for second in 100, 200:
+            producer.produce("views", "{}", "a", timestamp=second * 1000)
+        assert producer.flush(30) == 0
+        with pytest.raises(MoldauError, match=r"topic counts does not exist.*create=True"):
+            windows(address, tmp_path / "state").run(http="", once=True)
+
+
+@pytest.mark.slow
+def test_windows_of_several_partitions_are_looked_up_in_a_global_table(tmp_path):
+    with small_broker(tmp_path / "broker") as broker:
+        make_topic(address := f"127.0.0.1:{broker.port}", "views", 3)
+        make_topic(address, "pages", 1)
+        producer = Producer({"bootstrap.servers": address})
+        for page in "abcdef":
+            producer.produce("pages", f'{{"owner": "{page.upper()}"}}', page, timestamp=1)
+            for second in 100, 200:
+                producer.produce("views", f'{{"page": "{page}"}}', page, timestamp=second * 1000)
+        assert producer.flush(30) == 0
+        app = App("pages", settings={"bootstrap.servers": address, "state.dir": str(tmp_path / "state")})
+        counts = app.stream("views").group_by("page").window(tumbling(timedelta(seconds=1))).aggregate("n", n=count())
+        counts.join(app.global_table("pages"), on="page").to("counts", create=True)
+        app.run(http="", once=True)
+        with connect(address) as database:
+            assert database.query("SELECT owner FROM counts ORDER BY 1").rows() == [(owner,) for owner in "ABCDEF"]

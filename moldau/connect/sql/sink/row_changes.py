@@ -53,7 +53,7 @@ def change_of(options: SinkOptions, record: SinkRecord) -> RowChange:
     # A retraction withdraws one window's result. It deletes the row only if the primary key includes the window, or if
     # the row was checked. Otherwise the row may by now hold another window's result.
     is_retracted = record.headers and options.deletes_retracted and is_retraction(record.headers)
-    if is_retracted and ("window_start" in key or HELD in record.headers):
+    if is_retracted and ("window_start" in key or "window_end" in key or HELD in record.headers):
         return RowChange(None, key)
     if not isinstance(fields, dict):
         raise ValueError(_NO_FIELDS)

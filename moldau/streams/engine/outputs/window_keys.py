@@ -11,25 +11,24 @@ import polars as pl
 
 from moldau.core.protocol.partitioner import partition_of
 from moldau.streams.columnar.keys import partitions_of, plain_key
-from moldau.streams.dsl.topology import Grouping
 from moldau.streams.dsl.values.field_types import FieldType
+from moldau.streams.dsl.window_keys import WindowKey
 
 _to_json = msgspec.json.Encoder().encode
 
 
-def keys_with_windows(group: Grouping, keys: pl.Series, times: pl.Series) -> list[bytes | None]:
+def keys_with_windows(form: WindowKey, keys: pl.Series, times: pl.Series) -> list[bytes | None]:
     """Return the keys that `with_key` would build from the group's fields and the window's `key_bound`.
 
     `keys` has the key of each result's group, and `times` has the results' timestamps. A null key stays null. Only a
     left join on a null field gives one.
     """
-    assert group.window is not None
-    rows = zip(keys.to_list(), map(cache(group.window.key_bound), times.to_list()), strict=True)
-    if len(group.kinds) > 1:
+    rows = zip(keys.to_list(), map(cache(form.window.key_bound), times.to_list()), strict=True)
+    if len(form.kinds) > 1:
         return [None if key is None else b"%b,%d]" % (key[:-1], bound) for key, bound in rows]
-    (kind,) = group.kinds.values()
+    (kind,) = form.kinds
     read = _part_reader(kind)
-    part_of = partial(_nullable_part, read) if group.has_nulls else read
+    part_of = partial(_nullable_part, read) if form.has_nulls else read
     return [None if key is None else _to_json((part_of(key), bound)) for key, bound in rows]
 
 

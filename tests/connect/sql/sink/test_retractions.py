@@ -62,22 +62,32 @@ def test_a_retraction_is_never_stored(
     assert "may keep outdated results" in caplog.text
 
 
-def test_a_sessions_end_is_not_stored_as_its_start(sqlite: Target) -> None:
-    sqlite.sql("CREATE TABLE t (page text, window_start int, window_end int, PRIMARY KEY (page, window_start))")
+def put_sessions(sqlite: Target, bound: str, records: list[tuple[bytes, list[Any]]]) -> None:
+    """Write a session from 10 to 80 with each key and list of headers, into a table whose key has `bound`."""
+    sqlite.sql(f"CREATE TABLE t (page text, window_start int, window_end int, seen json, PRIMARY KEY (page, {bound}))")
     settings = {"name": "sink", "connector.class": "JdbcSink", "topics": "t", "connection.url": sqlite.url}
-    config = validate_config(settings | UPSERT | {"pk.fields": "page,window_start"}, WorkerSettings({}))
+    keyed = UPSERT | {"pk.fields": f"page,{bound}", "delete.enabled": "true"}
+    config = validate_config(settings | keyed, WorkerSettings({}))
     place = TopicPartition("t", 0)
-    value = b'{"page":"a","window_start":10,"window_end":80}'
-    keys = [b'["a",10]', b'["a",80]']
-    messages = [Message(topic="t", partition=0, offset=at, key=key, value=value) for at, key in enumerate(keys)]
+    value = b'{"page":"a","window_start":10,"window_end":80,"seen":[1]}'
     sink: Any = config.make()
     try:
         sink.start()
         sink.open([place])
         conversion = SinkConversion(config, config.make_chain(), takes_rows=sink.takes_rows, tolerates=False)
-        sink.put(conversion.convert(messages[:1], {place: 1}).records)
-        with pytest.raises(Exception, match="must name window_end instead of window_start"):
-            sink.put(conversion.convert(messages[1:], {place: 2}).records)
+        for offset, (key, headers) in enumerate(records):
+            message = Message(topic="t", partition=0, offset=offset, key=key, value=value, headers=headers)
+            sink.put(conversion.convert([message], {place: offset + 1}).records)
     finally:
         sink.stop()
-    assert sqlite.sql("SELECT * FROM t") == [("a", 10, 80)]
+
+
+def test_a_sessions_end_is_not_stored_as_its_start(sqlite: Target) -> None:
+    with pytest.raises(Exception, match="must name window_end instead of window_start"):
+        put_sessions(sqlite, "window_start", [(b'["a",10]', []), (b'["a",80]', [])])
+    assert sqlite.sql("SELECT page, window_start, window_end FROM t") == [("a", 10, 80)]
+
+
+def test_a_retracted_session_is_deleted_by_its_end(sqlite: Target) -> None:
+    put_sessions(sqlite, "window_end", [(b'["a",80]', []), (b'["b",80]', []), (b'["a",80]', RETRACT)])
+    assert sqlite.sql("SELECT page FROM t") == [("b",)]
