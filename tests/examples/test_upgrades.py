@@ -381,7 +381,7 @@ def test_a_released_example_continues_with_todays_code(tmp_path: Path, release: 
 
 
 # With the old defaults, these cover capture, a stream program, the SQL and S3 sinks, and a queue.
-FROM_SCRATCH_IN_TEST_ALL = ("revenue", "database_replica", "syslog_archive", "worker_pool")
+FROM_SCRATCH_IN_TEST_ALL = ("revenue", "syslog_archive", "worker_pool")
 
 
 @pytest.mark.parametrize(

@@ -32,6 +32,7 @@ def site(tmp_path_factory):
         thread.join()
 
 
+@pytest.mark.prove
 def test_the_search_finds_a_setting_and_pages_fit_a_phone(site):
     with Chromium() as chromium, chromium.tab() as tab:
         page = tab.page

@@ -122,7 +122,7 @@ def test_a_single_rule_cannot_be_left_out():
         without_sections("platform.toml", tomllib.loads(f"[alerts.a]\n{SQL}"), ["alerts.a"])
 
 
-@pytest.mark.external
+@pytest.mark.prove
 def test_alertmanager_follows_a_secured_platform_through_an_outage_a_kill_and_a_removal(tmp_path):
     project = Project(tmp_path / "project", SECURED + ALERTS)
     address = f"127.0.0.1:{free_port()}"

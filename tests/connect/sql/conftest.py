@@ -75,6 +75,7 @@ def sqlite(tmp_path: Path) -> Target:
 @pytest.fixture(scope="session")
 def mariadb_server() -> Iterator[MariaDB]:
     server = MariaDB()
+    server.execute("DROP DATABASE sys")  # Each search for a table's foreign keys would parse its hundred views.
     yield server
     server.stop()
 

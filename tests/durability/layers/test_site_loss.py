@@ -27,7 +27,7 @@ from tests.support.apps.two_site_shop import Paid
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
 
-pytestmark = [pytest.mark.external, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.prove, pytest.mark.timeout(900)]
 
 SINK = """
 "connector.class" = "JdbcSink"

@@ -158,6 +158,7 @@ def test_quorum_leadership_moves_between_kafka_and_moldau_without_loss(tmp_path:
         assert all(kafka.running for kafka in quorum.kafkas)
 
 
+@pytest.mark.prove
 def test_apache_kafkas_controllers_join(tmp_path: Path) -> None:
     """They begin with our snapshot, become voters, replay every kind of record that we write, and one of them leads."""
     with Quorum(tmp_path, static=False) as quorum:

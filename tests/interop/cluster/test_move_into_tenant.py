@@ -28,7 +28,7 @@ from tests.support.security.sasl_listener import add_sasl
 from tests.support.security.sasl_logins import SHA256
 from tests.support.waiting import TIMEOUT_S, wait_until
 
-pytestmark = [pytest.mark.external, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.prove, pytest.mark.timeout(600)]
 
 SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required"
 SETTINGS = {

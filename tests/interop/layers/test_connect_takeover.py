@@ -17,7 +17,7 @@ from tests.support.brokers.ports import free_port
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = [pytest.mark.external, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.prove, pytest.mark.timeout(900)]
 
 STRINGS = "org.apache.kafka.connect.storage.StringConverter"
 SETTINGS = {

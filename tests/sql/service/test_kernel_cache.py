@@ -47,7 +47,7 @@ def test_the_compiler_starts_once_and_only_after_a_query_has_compiled(tmp_path, 
     assert list((tmp_path / "third").iterdir()) == []
 
 
-@pytest.mark.external
+@pytest.mark.prove
 def test_large_scans_of_a_confined_process_need_only_the_shared_kernels(tmp_path, thread, monkeypatch):
     if not sandbox.landlock_version():
         pytest.skip("the kernel has no Landlock")
