@@ -20,6 +20,7 @@ from moldau.cli.common.platform_file import PartKind
 from moldau.cli.platform.parts.messages import CheckResult, PartSpec, StartRequest, decode, encode
 from moldau.cli.platform.parts.part_commands import prepare
 from moldau.core.base.file_descriptors import raise_low_open_files_limit
+from moldau.core.base.memory import collect_all_at_exit
 
 _IMPORTS_POLL_S = 1.0
 _WITH_USER_CODE = (PartKind.CONNECT, PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.SUBSCRIPTIONS)
@@ -37,11 +38,10 @@ def main() -> int:
             return 0
         spec = decode(line, PartSpec)
         checked, run = prepare(spec)
-        # Exclude the imported modules from garbage collection. Skip this for a part that runs user code, which may rely
-        # on the collector to close its files at exit.
-        if spec.kind not in _WITH_USER_CODE:
-            gc.freeze()
+        gc.freeze()  # Otherwise the next two collections would visit all imported modules.
         gc.enable()
+        if spec.kind in _WITH_USER_CODE:
+            collect_all_at_exit()
         control.sendall(encode(replace(checked, files=[*checked.files, *_imported_files()])))
         if checked.problems or not (line := requests.readline()):
             return 0
