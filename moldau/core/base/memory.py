@@ -5,13 +5,15 @@ from __future__ import annotations
 import atexit
 import ctypes
 import gc
+import io
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 # A collection of the youngest generation takes only about ten microseconds, but full collections cause long pauses.
 # High thresholds make them rare. This is safe because processing records creates no reference cycles.
 GC_THRESHOLDS = (50_000, 20, 100)
+_BUFFERED_FILES = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
 
 # The ids of `mallopt` parameters, from glibc's malloc.h.
 M_TRIM_THRESHOLD = -1
@@ -77,7 +79,16 @@ def exempt_from_gc() -> Iterator[None]:
 def collect_all_at_exit() -> None:
     """Let the last garbage collection include the exempted objects. Call this in a process that runs a user's code.
 
-    A file that a module leaves open is flushed only by that collection.
+    Files that a module leaves open are flushed before it.
     """
-    atexit.unregister(gc.unfreeze)
-    atexit.register(gc.unfreeze)
+    atexit.unregister(_prepare_last_collection)
+    atexit.register(_prepare_last_collection)
+
+
+def _prepare_last_collection() -> None:
+    """Flush all open files, because the collector skips a file that something still refers to, such as a thread."""
+    gc.unfreeze()
+    for file in [each for each in gc.get_objects() if type(each) in _BUFFERED_FILES]:
+        with suppress(OSError, ValueError):  # The file is closed, or its reader is gone.
+            if file.writable():
+                file.flush()

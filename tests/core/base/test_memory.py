@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 import gc
+import subprocess
+import sys
+
+import pytest
 
 from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
 
@@ -31,3 +35,19 @@ def test_cycles_are_looked_for_less_often() -> None:
         assert gc.get_freeze_count()
     finally:
         gc.set_threshold(*before)
+
+
+WRITER = """
+import threading
+from moldau.core.base.memory import collect_all_at_exit
+collect_all_at_exit()
+log = open("out.log", "a")
+threading.Thread(target=lambda _held: threading.Event().wait(), args=[log], daemon=True).start()
+log.write("a line\\n")
+"""
+
+
+@pytest.mark.essential
+def test_an_open_file_is_flushed_at_the_exit_even_if_a_thread_keeps_it_alive(tmp_path) -> None:
+    subprocess.run([sys.executable, "-c", WRITER], cwd=tmp_path, check=True)
+    assert (tmp_path / "out.log").read_text() == "a line\n"
