@@ -9,6 +9,7 @@ from uuid import UUID
 import msgspec
 import pytest
 
+from moldau.core.base.errors import ConfigError
 from moldau.core.protocol.partitioner import partition_of
 from moldau.serialization.retractions import is_retraction
 from moldau.streams import (
@@ -160,7 +161,7 @@ STEPS = {
     "async map": lambda _, results: results.map(doubled, name="double"),
     "lookup": lambda app, results: results.join(app.table("pages", value=Page), on="page", how="left"),
     "lookup by another field": lambda app, results: looked_up(app, results, "n"),
-    "lookup of a renamed field": lambda app, results: looked_up(app, results.select(url="page"), "url"),
+    "lookup and select": lambda app, results: looked_up(app, results, "page").select("title"),
     "lookup of a dict": lambda app, results: looked_up(app, results.map(msgspec.structs.asdict, value=dict), "page"),
     "lookup by key": lambda app, results: results.join(app.table("pages", value=Page), how="left"),
     "global lookup": lambda app, results: results.join(app.global_table("pages", value=Page), on="n", how="left"),
@@ -181,8 +182,8 @@ def test_later_steps_keep_the_window_in_the_key(steps):
 
 def test_a_left_join_on_a_null_field_has_no_key():
     app = App("test")
-    results = counts(app).select(url=when(col("page") == "a").then(col("page")))
-    looked_up(app, results, "url").to("out")
+    results = counts(app).select(page=when(col("page") == "a").then(col("page")))
+    looked_up(app, results, "page").to("out")
     driver = started(app)
     send(driver, [0, 600], pages="ab")
     driver.advance(timedelta(seconds=20))
@@ -198,6 +199,29 @@ def test_a_lookup_by_a_part_of_the_group_keeps_the_whole_group_in_the_key():
         driver.send("views", View("a", NOW + offset_ms))
     written = [(json.loads(record.key), is_retraction(record.headers)) for record in driver.read("out")]
     assert sorted(written) == [(["a", 0, NOW], False), (["a", 1, NOW], False), (["a", 1, NOW], True)]
+
+
+def without_group(settings, chooses_key=False):
+    app = App("test", settings=settings)
+    joined = looked_up(app, counts(app), "n")
+    (joined.with_key(["page", "window_start"]) if chooses_key else joined).select("title", "n").to("out")
+    return app
+
+
+def test_a_lookup_that_loses_the_group_is_rejected_with_a_remedy():
+    with pytest.raises(ConfigError, match=r"call with_key\(\['page', 'window_start'\]\)"):
+        started(without_group({}))
+    driver = started(without_group({}, chooses_key=True))
+    send(driver, [0, 60, 600], pages="a")
+    assert keys_of(driver.read("out")) == keys_of_minutes(b"a", 0, 1)
+
+
+def test_such_a_lookup_continues_if_its_output_was_written_without_windows():
+    driver = started(without_group(OLD_KEYS))
+    send(driver, [0, 60], pages="a")
+    driver.restart(without_group({}))
+    send(driver, [600], pages="a")
+    assert keys_of(driver.read("out")) == [b"1", b"1"]
 
 
 def test_a_reduced_value_has_its_window_in_the_key():

@@ -214,8 +214,8 @@ class ExecutionPlan:
 
     @property
     def window_keys(self) -> dict[TopologyNode, WindowKey]:
-        """The sinks and routes that add the window to each key."""
-        return {each.what: each.key for each in window_outputs(self.steps) if self.has_window_keys(each.topic)}
+        """The sinks and routes that add the window to each key. Raise ConfigError if one of them cannot."""
+        return {each.what: each.key() for each in window_outputs(self.steps) if self.has_window_keys(each.topic)}
 
     def stored_name(self, name: str) -> str:
         """Return the name under which a step stores its state."""
@@ -362,7 +362,7 @@ class ExecutionPlan:
     def created_outputs(self) -> dict[str, NewTopic]:
         """The output topics that the program creates if they are missing."""
         sinks = (step.what for step in self.steps if isinstance(step.what, SinkNode))
-        keyed = self.window_keys
+        keyed = {each.what for each in window_outputs(self.steps) if self.has_window_keys(each.topic)}
         return {
             sink.topic: sink.new_topic._replace(has_row_keys=True) if sink in keyed else sink.new_topic
             for sink in sinks

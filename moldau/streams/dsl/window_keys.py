@@ -13,11 +13,21 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
+from moldau.core.base.errors import ConfigError
 from moldau.streams.dsl.stateless import RouteNode
-from moldau.streams.dsl.topology import ANY_TOPIC, JoinNode, OperatorNode, SinkNode, Step, lookup_of
+from moldau.streams.dsl.topology import (
+    ANY_TOPIC,
+    WINDOW_START,
+    Grouping,
+    JoinNode,
+    OperatorNode,
+    SinkNode,
+    Step,
+    lookup_of,
+)
 from moldau.streams.dsl.values.expression_types import type_of
-from moldau.streams.dsl.values.expressions import Expr
-from moldau.streams.dsl.values.schema import FieldType
+from moldau.streams.dsl.values.expressions import Expr, FieldExpr
+from moldau.streams.dsl.values.field_types import TYPE_MARK, FieldType, FieldTypes
 from moldau.streams.dsl.windowing import aggregation_of
 from moldau.streams.dsl.windows import Window
 
@@ -36,14 +46,34 @@ class WindowKey(NamedTuple):
 
 
 class WindowOutput(NamedTuple):
-    """A sink, or a route without declared topics, that writes the results of windows."""
+    """A sink, or a route without declared topics, that writes the results of the windows of `group`.
+
+    `is_joined` says that a lookup has given the results another key than their group's.
+    """
 
     what: SinkNode | RouteNode
-    key: WindowKey
+    schema: FieldTypes
+    group: Grouping
+    is_joined: bool
 
     @property
     def topic(self) -> str:
         return self.what.topic if isinstance(self.what, SinkNode) else ANY_TOPIC
+
+    def key(self) -> WindowKey:
+        """Describe the output's keys. Raise ConfigError if neither the keys nor the values have the group."""
+        group = self.group
+        assert group.window is not None
+        if not self.is_joined:
+            return WindowKey(group.window, list(group.kinds.values()), group.has_nulls)
+        names = list(group.kinds)
+        if all(name in self.schema and self.schema[name].has_column for name in names):
+            return WindowKey(group.window, [self.schema[name] for name in names], has_nulls=True, fields=names)
+        raise ConfigError(
+            f"the results for {self.topic} have a lookup's join key, and their class lacks some of the group's fields, "
+            f"so different results would share a key. After the last lookup, call with_key({[*names, WINDOW_START]}), "
+            "with the names that these fields have there"
+        )
 
 
 def window_outputs(steps: Iterable[Step]) -> Iterator[WindowOutput]:
@@ -55,29 +85,29 @@ def window_outputs(steps: Iterable[Step]) -> Iterator[WindowOutput]:
         what = step.what
         if not isinstance(what, SinkNode | RouteNode) or step.next or what.key_format is not None:
             continue
-        if key := _window_key(step):
-            yield WindowOutput(what, key)
+        source, *passed = _path_to(step)
+        if (aggregation := aggregation_of(source)) and aggregation.group.window is not None:
+            is_joined = not all(_keeps_key(later, aggregation.group) for later in passed)
+            yield WindowOutput(what, step.value.schema, aggregation.group, is_joined)
 
 
-def _window_key(output: Step) -> WindowKey | None:
-    """Describe an output's keys, or return None unless each of its records stands for the result of a window."""
-    step = output
-    joined: list[FieldType] = []  # the types of the last lookup's key
-    while (aggregation := aggregation_of(step)) is None:
-        is_passed = step.what.passes_records if isinstance(step.what, OperatorNode) else not step.is_rekeyed
-        if not is_passed or step.previous is None:
-            return None
-        joined = joined or [type_of(part, step.previous.value.schema) for part in _join_key(step)]
-        step = step.previous
-    group = aggregation.group
-    if group.window is None:
-        return None
-    if not joined:
-        return WindowKey(group.window, list(group.kinds.values()), group.has_nulls)
-    schema = output.value.schema
-    if all(name in schema and schema[name].has_column for name in group.kinds):
-        return WindowKey(group.window, [schema[name] for name in group.kinds], has_nulls=True, fields=list(group.kinds))
-    return WindowKey(group.window, joined, has_nulls=False)
+def _path_to(output: Step) -> list[Step]:
+    """Return the steps that lead to an output, from the last one that creates its records or chooses their keys."""
+    path = [output]
+    while aggregation_of(step := path[0]) is None and step.previous is not None:
+        if not (step.what.passes_records if isinstance(step.what, OperatorNode) else not step.is_rekeyed):
+            break
+        path.insert(0, step.previous)
+    return path
+
+
+def _keeps_key(step: Step, group: Grouping) -> bool:
+    """Return whether a step keeps the group's key. A lookup does so if its join key consists of the group's fields."""
+    assert step.previous is not None
+    parts = _join_key(step)
+    names = [part.name.partition(TYPE_MARK)[0] if isinstance(part, FieldExpr) else "" for part in parts]
+    kinds = [type_of(part, step.previous.value.schema) for part in parts]
+    return not parts or list(zip(names, kinds, strict=True)) == list(group.kinds.items())
 
 
 def _join_key(step: Step) -> Sequence[Expr]:

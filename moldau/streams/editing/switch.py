@@ -121,9 +121,9 @@ class Switch:
         is_placed_by_key = topic not in self._scope.graph.plan.ordered_outputs
         if is_placed_by_key and windows.has_other_keys():
             logger.warning(
-                "the revised windows in %s have other keys than the old ones. A sink that upserts by the value's "
-                "fields may get a retraction last, and delete a current row. If your edit has changed only the form "
-                "of the keys, write to a new topic",
+                "the revised windows in %s have other keys than the old ones. A sink that upserts may stop, or get a "
+                "retraction last and delete a current row. If a sink reads this topic, write to a new topic, and give "
+                "the sink a new table",
                 topic,
             )
 
