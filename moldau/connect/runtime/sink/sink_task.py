@@ -358,6 +358,8 @@ class SinkTask:
         elif self._task.once and isinstance(self._sink, BatchingSink):
             with self._delivery.calls:
                 self._sink.finish()
+        if self._task.once and isinstance(self._sink, ReplicaSink):  # The run may be shorter than a commit interval.
+            self._task.differences = self._sink.differences()
 
     def _has_topics(self) -> bool:
         """Return whether any of the sink's topics exists, so that --once does not wait forever for an assignment.

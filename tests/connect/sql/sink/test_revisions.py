@@ -89,6 +89,16 @@ def test_an_insert_does_not_violate_a_results_primary_key(rig: ConnectRig, sqlit
     assert "set insert.mode=upsert" in task.differences
 
 
+def test_a_run_that_ends_before_its_first_periodic_commit_reports_its_differences(
+    rig: ConnectRig, sqlite: Target
+) -> None:
+    sqlite.sql(f"CREATE TABLE t ({COLUMNS})")
+    produce_results(rig)
+    common = {"name": "sink", "connector.class": "JdbcSink", "topics": "lines", "table.name.format": "t"}
+    task = rig.once(common | {"connection.url": sqlite.url}, **{"offset.flush.interval.ms": "600000"})
+    assert "cannot store revisions" in task.differences
+
+
 def test_a_key_of_all_fields_does_not_count_a_revision_twice(rig: ConnectRig, sqlite: Target) -> None:
     produce_results(rig)
     task = run(rig, sqlite, {"auto.create": "true", "insert.mode": "upsert", "pk.mode": "record_value"})
