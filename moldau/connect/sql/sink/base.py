@@ -343,7 +343,7 @@ class BaseSqlSink(CurrentSchemaSettings, FingerprintingSink):
         if not self.handles_revisions:
             return options
         if options.replaces_rows:
-            return replace(options, applies_retractions="deletes" not in options.given)
+            return replace(options, applies_revisions=True, applies_retractions="deletes" not in options.given)
         if is_listed := options.is_written:
             options = replace(options, is_written=lambda topic, field: field in MARK_SCHEMAS or is_listed(topic, field))
         return replace(options, marks_revisions=True)

@@ -73,6 +73,7 @@ class SinkOptions:
     reads_json_strings_header: bool = True
     hides_values: bool = False  # whether errors must not show the values of records
     marks_revisions: bool = False  # whether the corrections of a stream program have marks, and are appended as rows
+    applies_revisions: bool = False  # whether it replaces rows, and has `moldau.revisions=apply`
     applies_retractions: bool = False  # whether a retraction deletes its row even if `deletes` is false
     omits_in_events: bool = False  # whether placeholders are removed from change events that are stored whole
     skips_tombstones: bool = False  # whether a history ignores tombstones instead of rejecting them

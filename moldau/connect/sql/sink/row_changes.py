@@ -53,7 +53,7 @@ def change_of(options: SinkOptions, record: SinkRecord) -> RowChange:
     # A retraction withdraws one window's result. It deletes the row only if the primary key includes the window, or if
     # the row was checked. Otherwise the row may by now hold another window's result.
     is_retracted = record.headers and options.deletes_retracted and is_retraction(record.headers)
-    if is_retracted and ("window_start" in key or "window_end" in key or HELD in record.headers):
+    if is_retracted and (_has_window(options, key) or HELD in record.headers):
         return RowChange(None, key)
     if not isinstance(fields, dict):
         raise ValueError(_NO_FIELDS)
@@ -73,6 +73,15 @@ def change_of(options: SinkOptions, record: SinkRecord) -> RowChange:
     if options.pk_mode in ("kafka", "record_key"):
         fields = {**fields, **key}
     return RowChange(fields, key)
+
+
+def _has_window(options: SinkOptions, key: Mapping[str, Any]) -> bool:
+    """Return whether a primary key identifies one window's result.
+
+    Two sessions can have the same end. Their records are certain to be in order only if that end is in the record key.
+    """
+    has_ordered_ends = options.applies_revisions and options.pk_mode == "record_key"
+    return "window_start" in key or (has_ordered_ends and "window_end" in key)
 
 
 def with_json_texts(
@@ -151,6 +160,8 @@ def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:
             if names and not options.pk_fields:  # The view has declared the names.
                 raise ValueError(_MIXED_KEYS) from None
             raise
+        if options.applies_revisions and part.get("window_start") is not None:
+            _check_window_start(options.names.pk_fields, part["window_start"], record.value)
     key = {name: part.get(name) for name in names} if names else part
     if None in key.values() and not may_be_null:
         missing = next(name for name, value in key.items() if value is None)
@@ -215,10 +226,13 @@ def _named_parts(names: Sequence[str], setting: str, key: Any, value: Any) -> di
         )
     if is_swapped:
         raise ValueError(f"{setting} must list the columns in the order of the record's key. {_REGROUPED}")
-    start, end = fields.get("window_start"), fields.get("window_end")
-    if start != end and end is not None and parts.get("window_start") == end:
-        raise ValueError(f"its key has a session's end: {setting} must name window_end instead of window_start")
     return parts
+
+
+def _check_window_start(setting: str, start: Any, value: Any) -> None:
+    """Raise ValueError if the key's part for the column `window_start` is the end of the value's window."""
+    if isinstance(value, dict) and start == value.get("window_end") != value.get("window_start"):
+        raise ValueError(f"its key has a session's end: {setting} must name window_end instead of window_start")
 
 
 def key_replaces_its_part(record: SinkRecord, column: str) -> bool:

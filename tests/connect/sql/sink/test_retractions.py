@@ -62,7 +62,7 @@ def test_a_retraction_is_never_stored(
     assert "may keep outdated results" in caplog.text
 
 
-def put_sessions(sqlite: Target, bound: str, records: list[tuple[bytes, list[Any]]]) -> None:
+def put_sessions(sqlite: Target, bound: str, records: list[tuple[bytes, list[Any]]], *, applies: bool = True) -> None:
     """Write a session from 10 to 80 with each key and list of headers, into a table whose key has `bound`."""
     sqlite.sql(f"CREATE TABLE t (page text, window_start int, window_end int, seen json, PRIMARY KEY (page, {bound}))")
     settings = {"name": "sink", "connector.class": "JdbcSink", "topics": "t", "connection.url": sqlite.url}
@@ -71,6 +71,7 @@ def put_sessions(sqlite: Target, bound: str, records: list[tuple[bytes, list[Any
     place = TopicPartition("t", 0)
     value = b'{"page":"a","window_start":10,"window_end":80,"seen":[1]}'
     sink: Any = config.make()
+    sink.handles_revisions = applies
     try:
         sink.start()
         sink.open([place])
@@ -91,3 +92,13 @@ def test_a_sessions_end_is_not_stored_as_its_start(sqlite: Target) -> None:
 def test_a_retracted_session_is_deleted_by_its_end(sqlite: Target) -> None:
     put_sessions(sqlite, "window_end", [(b'["a",80]', []), (b'["b",80]', []), (b'["a",80]', RETRACT)])
     assert sqlite.sql("SELECT page FROM t") == [("b",)]
+
+
+def test_a_sink_that_ignores_revisions_compares_a_session_before_it_deletes_it(sqlite: Target) -> None:
+    put_sessions(sqlite, "window_end", [(b'["a",80]', []), (b'["a",80]', RETRACT)], applies=False)
+    assert sqlite.sql("SELECT page FROM t") == [("a",)]
+
+
+def test_a_sink_that_ignores_revisions_stores_any_part_as_the_start(sqlite: Target) -> None:
+    put_sessions(sqlite, "window_start", [(b'["a",80]', [])], applies=False)
+    assert sqlite.sql("SELECT page, window_start FROM t") == [("a", 80)]
