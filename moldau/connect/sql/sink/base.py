@@ -79,7 +79,8 @@ _WARNINGS = {
     ),
     "skipped_retractions": (
         "skips retractions, so its table may keep outdated results of a stream program. To delete them, give each "
-        "result its own record key (include window_start for windows), upsert by key, and set delete.enabled=true"
+        "result its own record key, with a bound of its window. Upsert by the parts of that key, and set "
+        "delete.enabled=true. A session's default key has window_end, not window_start"
     ),
     "omitted_unchanged_values": (
         "appends rows that lack a large value, because an update did not send the unchanged value. To get it in every "

@@ -29,7 +29,8 @@ from moldau.streams.engine.topic_formats import TopicFormats
 BATCH_MIN = 256  # Fewer rows than this are converted one by one.
 _CORRECTS = (
     "the record corrects an earlier result, so its table needs a primary key that equals the record's key. For "
-    "windows, both must include window_start. Otherwise compute the view in the program that writes this topic"
+    "windows, both must include window_start, or a session's window_end. Otherwise compute the view in the program "
+    "that writes this topic"
 )
 
 
