@@ -243,19 +243,27 @@ def _selected_field(name: str, expr: Expr, value: ValueType) -> ValueField:
     return ValueField(name, name, kind.python | None, None)
 
 
-def add_key(step: Step, key: str | list[str] | Selector | None) -> Step:
+def add_key(step: Step, key: str | list[Any] | Selector | None) -> Step:
     """Add the step of `Stream.with_key`, which replaces or removes the record key, and return it."""
     if key is None:
         return step.then(FieldsKeyNode(()), step.value)
     if isinstance(key, list):
-        if unusable := [name for name in key if not step.value.schema[name].has_column]:
+        names = tuple(map(_field_name, key))
+        if unusable := [name for name in names if not step.value.schema[name].has_column]:
             raise TypeError(
                 f"the field {unusable[0]!r} has a type that expressions cannot use: pass a function. {ALIAS_HINT}"
             )
-        return step.then(FieldsKeyNode(tuple(key)) if key else KeyNode(lit("all")), step.value)
+        return step.then(FieldsKeyNode(names) if key else KeyNode(lit("all")), step.value)
     return step.then(
         KeyNode(checked_selector(as_expr(key) if isinstance(key, str) else key, step, "with_key")), step.value
     )
+
+
+def _field_name(part: str | Expr) -> str:
+    """Return the column that a part of a key names. Raise TypeError if the part computes something."""
+    if isinstance(field := as_expr(part), FieldExpr):
+        return field.name
+    raise TypeError(f"with_key takes a list of names or col(NAME, TYPE): compute {part!r} with with_columns first")
 
 
 def add_branches(step: Step, conditions: Sequence[Selector]) -> list[Step]:

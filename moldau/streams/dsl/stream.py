@@ -318,7 +318,7 @@ class Stream:
         """
         return Stream(add_select(self._step, (), expressions, keeps_others=True), self._register)
 
-    def with_key(self, key: str | list[str] | Selector | None) -> Stream:
+    def with_key(self, key: str | list[Any] | Selector | None) -> Stream:
         """Replace the key of each record.
 
         Strings, dates, times, decimals and UUIDs are written as UTF-8 text, bytes as they are, and other keys as JSON.
@@ -329,8 +329,9 @@ class Stream:
 
         Args:
             key: The name of a field, an expression, or a synchronous function of the value. A list of fields gives the
-                same key as `group_by(*fields).with_nulls()`, which is never null. None removes the key. An output topic
-                then gets a retraction before each corrected result.
+                same key as `group_by(*fields).with_nulls()`, which is never null. In the list, `col(NAME, TYPE)` names
+                a dict's field that is not a string. None removes the key. An output topic then gets a retraction before
+                each corrected result.
 
         Returns:
             The stream with the new keys. A later `group_by_key` or join repartitions it.
