@@ -155,6 +155,10 @@ def looked_up(app, results, on):
     return results.join(app.table("pages", value=Page), on=on, how="left")
 
 
+def as_dicts(results):
+    return results.map(msgspec.structs.asdict, value=dict)
+
+
 STEPS = {
     "select": lambda _, results: results.select(total="n"),
     "map": lambda _, results: results.filter(col("n") > 0).map(lambda row: {"twice": 2 * row.n}, value=dict),
@@ -162,7 +166,12 @@ STEPS = {
     "lookup": lambda app, results: results.join(app.table("pages", value=Page), on="page", how="left"),
     "lookup by another field": lambda app, results: looked_up(app, results, "n"),
     "lookup and select": lambda app, results: looked_up(app, results, "page").select("title"),
-    "lookup of a dict": lambda app, results: looked_up(app, results.map(msgspec.structs.asdict, value=dict), "page"),
+    "lookup by key of a dict": lambda app, results: looked_up(app, as_dicts(results), None),
+    "lookup of a renamed group": lambda app, results: looked_up(app, results.select(path="page"), "path").select(
+        "title"
+    ),
+    "lookup and rename": lambda app, results: looked_up(app, results, "n").select(path="page", page="title"),
+    "lookup in dicts": lambda app, results: results.join(app.table("pages"), on="n", how="left").with_columns(one=1),
     "lookup by key": lambda app, results: results.join(app.table("pages", value=Page), how="left"),
     "global lookup": lambda app, results: results.join(app.global_table("pages", value=Page), on="n", how="left"),
     "lookup in a computed table": joined_with_computed_table,
@@ -180,14 +189,14 @@ def test_later_steps_keep_the_window_in_the_key(steps):
     driver.close()
 
 
-def test_a_left_join_on_a_null_field_has_no_key():
+def test_the_null_group_keeps_its_key_after_a_left_join():
     app = App("test")
-    results = counts(app).select(page=when(col("page") == "a").then(col("page")))
-    looked_up(app, results, "page").to("out")
+    groups = views(app).group_by(page=when(col("page") == "a").then(col("page"))).with_nulls()
+    looked_up(app, groups.window(tumbling(MINUTE)).aggregate("counts", n=count()), "page").to("out")
     driver = started(app)
     send(driver, [0, 600], pages="ab")
     driver.advance(timedelta(seconds=20))
-    assert set(keys_of(driver.read("out"))) == {*keys_of_minutes(b"a", 0), None}
+    assert set(keys_of(driver.read("out"))) == {*keys_of_minutes(b"a", 0), b"[null,%d]" % NOW}
 
 
 def test_a_lookup_by_a_part_of_the_group_keeps_the_whole_group_in_the_key():
@@ -216,7 +225,78 @@ def test_a_lookup_that_loses_the_group_is_rejected_with_a_remedy():
     assert keys_of(driver.read("out")) == keys_of_minutes(b"a", 0, 1)
 
 
-def test_such_a_lookup_continues_if_its_output_was_written_without_windows():
+async def retitled(row) -> dict:
+    return {"page": row.title}
+
+
+def last_views(app):
+    others = app.stream("others", value=View, timestamp="at")
+    return others.group_by("page").window(tumbling(MINUTE)).reduce("last", lambda _, view: view)
+
+
+REPLACING_STEPS = {
+    "select": lambda app, results: looked_up(app, results, "n").select(page="title"),
+    "with_columns": lambda app, results: looked_up(app, results, "n").with_columns(page=col("title")),
+    "with_columns of dicts": lambda app, results: results.join(app.table("pages"), on="n").with_columns(page=col("x")),
+    "constant in dicts": lambda app, results: results.join(app.table("pages"), on="n").with_columns(page=0),
+    "reduce": lambda app, _: looked_up(app, last_views(app), "page"),
+    "map": lambda app, results: looked_up(app, results, "n").map(lambda row: View(row.title, 0), value=View),
+    "async map": lambda app, results: looked_up(app, results, "n").map(retitled),
+    "select first": lambda app, results: looked_up(app, results.select(page=col("page") + "!"), "page"),
+    "map first": lambda app, results: looked_up(app, as_dicts(results), "page"),
+}
+
+
+@pytest.mark.parametrize("steps", REPLACING_STEPS.values(), ids=REPLACING_STEPS.keys())
+def test_a_field_that_has_only_the_name_of_the_group_is_not_taken_for_it(steps):
+    app = App("test")
+    steps(app, counts(app)).to("out")
+    with pytest.raises(ConfigError, match="different results could share a key"):
+        started(app)
+
+
+def test_a_list_of_key_fields_can_have_the_types_of_a_dicts_fields():
+    app = App("test")
+    joined = looked_up(app, as_dicts(counts(app)), "page")
+    joined.with_key(["page", col("window_start", int)]).to("out")
+    driver = started(app)
+    send(driver, [0, 60, 600], pages="a")
+    assert keys_of(driver.read("out")) == keys_of_minutes(b"a", 0, 1)
+    with pytest.raises(TypeError, match="with_columns first"):
+        joined.with_key(["page", col("n") + 1])
+
+
+@pytest.mark.parametrize("remedy", ["global table", "with_key"])
+def test_sessions_are_not_looked_up_by_a_field_that_a_late_record_can_change(remedy):
+    def sessions(app):
+        return views(app).group_by("page").window(session(MINUTE)).aggregate("visits", n=count())
+
+    app = App("test")
+    looked_up(app, sessions(app), "n").to("out")
+    with pytest.raises(ConfigError, match=r"reorder .* with_key\(\['page', 'window_start', 'window_end'\]\)"):
+        started(app)
+    app = App("test")
+    if remedy == "with_key":
+        looked_up(app, sessions(app), "n").with_key(["page", "window_start", "window_end"]).to("out")
+    else:
+        sessions(app).join(app.global_table("pages", value=Page), on="n", how="left").to("out")
+    driver = started(app)
+    send(driver, [50, 600, 40, 30, 20, 10], pages="abc")
+    newest = {record.key: record for record in driver.read("out")}
+    rows = [record.json() for record in newest.values() if not is_retraction(record.headers)]
+    assert sorted((row["page"], row["n"]) for row in rows) == [("a", 5), ("b", 5), ("c", 5)]
+
+
+def test_sessions_can_be_looked_up_by_their_group():
+    app = App("test")
+    looked_up(app, counts(app, session(MINUTE)), "page").to("out")
+    driver = started(app)
+    send(driver, [0, 600], pages="a")
+    (record,) = driver.read("out")
+    assert json.loads(record.key) == ["a", record.json()["window_end"]]
+
+
+def test_a_lookup_that_loses_the_group_continues_if_its_output_was_written_without_windows():
     driver = started(without_group(OLD_KEYS))
     send(driver, [0, 60], pages="a")
     driver.restart(without_group({}))

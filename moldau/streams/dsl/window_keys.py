@@ -10,26 +10,28 @@ upserts by their start must get them in order.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from moldau.core.base.errors import ConfigError
-from moldau.streams.dsl.stateless import RouteNode
+from moldau.streams.dsl.stateless import RouteNode, SelectNode
 from moldau.streams.dsl.topology import (
     ANY_TOPIC,
+    WINDOW_END,
     WINDOW_START,
-    Grouping,
+    AggregationNode,
     JoinNode,
+    MapNode,
     OperatorNode,
     SinkNode,
     Step,
+    async_kind,
     lookup_of,
 )
-from moldau.streams.dsl.values.expression_types import type_of
-from moldau.streams.dsl.values.expressions import Expr, FieldExpr
-from moldau.streams.dsl.values.field_types import TYPE_MARK, FieldType, FieldTypes
+from moldau.streams.dsl.values.expressions import Expr, FieldExpr, fields_of
+from moldau.streams.dsl.values.field_types import FieldType
 from moldau.streams.dsl.windowing import aggregation_of
-from moldau.streams.dsl.windows import Window
+from moldau.streams.dsl.windows import Session, Window
 
 
 class WindowKey(NamedTuple):
@@ -46,33 +48,57 @@ class WindowKey(NamedTuple):
 
 
 class WindowOutput(NamedTuple):
-    """A sink, or a route without declared topics, that writes the results of the windows of `group`.
-
-    `is_joined` says that a lookup has given the results another key than their group's.
-    """
+    """A sink, or a route without declared topics, that gets the results of an aggregation's windows through `steps`."""
 
     what: SinkNode | RouteNode
-    schema: FieldTypes
-    group: Grouping
-    is_joined: bool
+    aggregation: AggregationNode
+    steps: Sequence[Step]
 
     @property
     def topic(self) -> str:
         return self.what.topic if isinstance(self.what, SinkNode) else ANY_TOPIC
 
     def key(self) -> WindowKey:
-        """Describe the output's keys. Raise ConfigError if neither the keys nor the values have the group."""
-        group = self.group
+        """Describe the output's keys. Raise ConfigError if a lookup keeps them from identifying each result."""
+        group = self.aggregation.group
         assert group.window is not None
-        if not self.is_joined:
-            return WindowKey(group.window, list(group.kinds.values()), group.has_nulls)
         names = list(group.kinds)
-        if all(name in self.schema and self.schema[name].has_column for name in names):
-            return WindowKey(group.window, [self.schema[name] for name in names], has_nulls=True, fields=names)
-        raise ConfigError(
-            f"the results for {self.topic} have a lookup's join key, and their class lacks some of the group's fields, "
-            f"so different results would share a key. After the last lookup, call with_key({[*names, WINDOW_START]}), "
-            "with the names that these fields have there"
+        kinds = list(group.kinds.values())
+        copies: Mapping[str, str] = {} if self.aggregation.reduces else {name: name for name in names}
+        has_group_key = True
+        for step in self.steps:
+            if parts := _join_key(step):
+                if isinstance(group.window, Session):
+                    self._check_order(parts, copies)
+                joined = [copies.get(part.name) if isinstance(part, FieldExpr) else None for part in parts]
+                has_group_key = joined == names and not group.has_nulls  # A join key cannot stand for null.
+            copies = _copies_after(step, copies)
+        if has_group_key:
+            return WindowKey(group.window, kinds, group.has_nulls)
+        fields = {original: copy for copy, original in copies.items()}
+        if len(fields) < len(names):
+            raise self._refusal(
+                "have a lookup's join key, and a map, select or reduce has removed or replaced a field of their group, "
+                "so different results could share a key",
+                [*names, WINDOW_START],
+            )
+        return WindowKey(group.window, kinds, has_nulls=True, fields=[fields[name] for name in names])
+
+    def _check_order(self, join_key: Sequence[Expr], copies: Mapping[str, str]) -> None:
+        """Raise ConfigError if a retracted session and its successor can take different partitions of a lookup.
+
+        Both can have the same end, and so the same key. A retraction that came second would delete the successor.
+        """
+        if not all(name in copies for part in join_key for name in fields_of(part)):
+            raise self._refusal(
+                "are sessions whose join key is not part of their group, so a lookup could reorder their corrections",
+                [*self.aggregation.group.kinds, WINDOW_START, WINDOW_END],
+            )
+
+    def _refusal(self, problem: str, key: Sequence[str]) -> ConfigError:
+        return ConfigError(
+            f"the results for {self.topic} {problem}. Join a global table instead, or call with_key({key}) directly "
+            "after the last lookup, with the names that these fields have there. A sink must upsert by all of them"
         )
 
 
@@ -87,8 +113,7 @@ def window_outputs(steps: Iterable[Step]) -> Iterator[WindowOutput]:
             continue
         source, *passed = _path_to(step)
         if (aggregation := aggregation_of(source)) and aggregation.group.window is not None:
-            is_joined = not all(_keeps_key(later, aggregation.group) for later in passed)
-            yield WindowOutput(what, step.value.schema, aggregation.group, is_joined)
+            yield WindowOutput(what, aggregation, passed)
 
 
 def _path_to(output: Step) -> list[Step]:
@@ -101,13 +126,16 @@ def _path_to(output: Step) -> list[Step]:
     return path
 
 
-def _keeps_key(step: Step, group: Grouping) -> bool:
-    """Return whether a step keeps the group's key. A lookup does so if its join key consists of the group's fields."""
-    assert step.previous is not None
-    parts = _join_key(step)
-    names = [part.name.partition(TYPE_MARK)[0] if isinstance(part, FieldExpr) else "" for part in parts]
-    kinds = [type_of(part, step.previous.value.schema) for part in parts]
-    return not parts or list(zip(names, kinds, strict=True)) == list(group.kinds.items())
+def _copies_after(step: Step, copies: Mapping[str, str]) -> Mapping[str, str]:
+    """Return the fields of a step's results that are copies of the group's fields, given those of its input.
+
+    Each is mapped to the name that it has in the group. The results of a function have none, whatever their names are.
+    """
+    what = step.what
+    if isinstance(what, SelectNode):
+        passed = {**{name: name for name in copies if what.extends and name not in what.computed}, **what.passed}
+        return {name: copies[old] for name, old in passed.items() if old in copies}
+    return {} if isinstance(what, MapNode) or async_kind(step) not in ("", "filter") else copies
 
 
 def _join_key(step: Step) -> Sequence[Expr]:

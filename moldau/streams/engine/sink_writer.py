@@ -29,6 +29,7 @@ from moldau.streams.columnar.batch import (
 from moldau.streams.columnar.frames import frame_of
 from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.json_encoder import json_values
+from moldau.streams.columnar.keys import partitions_of
 from moldau.streams.dsl.renumbering import Renumbering
 from moldau.streams.dsl.sinks import TOPIC_END, EncodeNode
 from moldau.streams.dsl.stateless import RouteNode
@@ -36,7 +37,7 @@ from moldau.streams.dsl.time_rules import FOREVER_MS, OUTPUT_AHEAD_MS
 from moldau.streams.dsl.topology import JSON, SinkNode, TopologyNode
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.dsl.window_keys import WindowKey
-from moldau.streams.engine.outputs.window_keys import group_partitions, keys_with_windows
+from moldau.streams.engine.outputs.window_keys import keys_with_windows
 from moldau.streams.engine.removed_rows import TARGET
 from moldau.streams.engine.topic_formats import TopicFormats, ValueEncoder
 from moldau.streams.errors import Unwritable, WriteFailed
@@ -233,10 +234,10 @@ class SinkWriter:
             return frame[KEY].to_list(), [partition] * frame.height
         count_of = self._formats.partition_count
         if isinstance(output, SinkNode):
-            partitions = group_partitions(frame[KEY], count_of(output.topic))
+            partitions = partitions_of(frame[KEY], count_of(output.topic)).tolist()
         else:
             rows = frame[KEY, TARGET].iter_rows()
-            partitions = [-1 if key is None else partition_of(key, count_of(topic)) for key, topic in rows]
+            partitions = [partition_of(key, count_of(topic)) for key, topic in rows]
         return keys_with_windows(form, frame[KEY], frame[TIME]), partitions
 
     def _may_renumber(self, output: SinkNode | RouteNode, frame: pl.DataFrame) -> bool:

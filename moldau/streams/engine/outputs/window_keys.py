@@ -9,34 +9,25 @@ from typing import Any
 import msgspec
 import polars as pl
 
-from moldau.core.protocol.partitioner import partition_of
-from moldau.streams.columnar.keys import partitions_of, plain_key
+from moldau.streams.columnar.keys import plain_key
 from moldau.streams.dsl.values.field_types import FieldType
 from moldau.streams.dsl.window_keys import WindowKey
 
 _to_json = msgspec.json.Encoder().encode
 
 
-def keys_with_windows(form: WindowKey, keys: pl.Series, times: pl.Series) -> list[bytes | None]:
+def keys_with_windows(form: WindowKey, keys: pl.Series, times: pl.Series) -> list[bytes]:
     """Return the keys that `with_key` would build from the group's fields and the window's `key_bound`.
 
-    `keys` has the key of each result's group, and `times` has the results' timestamps. A null key stays null. Only a
-    left join on a null field gives one.
+    `keys` has the key of each result's group, and `times` has the results' timestamps.
     """
     rows = zip(keys.to_list(), map(cache(form.window.key_bound), times.to_list()), strict=True)
     if len(form.kinds) > 1:
-        return [None if key is None else b"%b,%d]" % (key[:-1], bound) for key, bound in rows]
+        return [b"%b,%d]" % (key[:-1], bound) for key, bound in rows]
     (kind,) = form.kinds
     read = _part_reader(kind)
     part_of = partial(_nullable_part, read) if form.has_nulls else read
-    return [None if key is None else _to_json((part_of(key), bound)) for key, bound in rows]
-
-
-def group_partitions(keys: pl.Series, count: int) -> list[int]:
-    """Return the partition of each group's key, or -1 for a null key."""
-    if keys.null_count():
-        return [-1 if key is None else partition_of(key, count) for key in keys]
-    return partitions_of(keys, count).tolist()  # type: ignore[no-any-return]
+    return [_to_json((part_of(key), bound)) for key, bound in rows]
 
 
 def _nullable_part(read: Callable[[bytes], Any], key: bytes) -> Any:
