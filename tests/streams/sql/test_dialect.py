@@ -94,3 +94,7 @@ def test_an_arrow_in_an_argument_extracts_json():
     driver = TestDriver(app)
     driver.send("t", {"doc": {"a": {"b": [1, 2]}}})
     assert {value: driver.read(f"v{index}")[-1].json()["v"] for index, value in enumerate(expected)} == expected
+
+
+def test_an_arrow_in_a_list_function_extracts_json():
+    assert parse("list_filter(j -> 'a', lambda x: x > 1)").expressions[0] == parse("j -> 'a'")

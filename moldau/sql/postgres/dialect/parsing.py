@@ -24,6 +24,8 @@ _USE_DUCKDB = "If this is syntax that only DuckDB has, run SET moldau.dialect = 
 _LOOKAHEAD = 5
 _QUERY_STARTS = ("SELECT", "WITH", "VALUES", "TABLE", "FROM", "(")
 _DUCKDB_CLAUSES = {("COLUMNS", "("), ("PIVOT", "("), ("UNPIVOT", "("), ("USING", "SAMPLE"), ("MAP", "{")}
+# PostgreSQL takes these words for a table's alias, which would turn `a ANTI JOIN b` into an inner join.
+_DUCKDB_KEYWORDS = {TokenType.ANTI, TokenType.SEMI, TokenType.ASOF, TokenType.QUALIFY}
 _INTERVAL_FIELDS = ("YEAR", "MONTH", "DAY", "HOUR", "MINUTE", "SECOND")
 # These functions have keywords between their arguments.
 _SPECIAL_SYNTAX = ("CAST", "TRY_CAST", "EXTRACT", "JSON_OBJECT", "OVERLAY", "POSITION", "SUBSTRING", "TRIM")
@@ -50,6 +52,7 @@ class _Parser(PostgresParser):
     }
     JSON_KEY_VALUE_SEPARATOR_TOKENS: ClassVar[set[TokenType]] = {TokenType.COLON}
     LAMBDAS: ClassVar[dict[TokenType, Any]] = {TokenType.FARROW: PostgresParser.LAMBDAS[TokenType.FARROW]}
+    TABLE_ALIAS_TOKENS: ClassVar[set[TokenType]] = PostgresParser.TABLE_ALIAS_TOKENS - _DUCKDB_KEYWORDS
 
 
 def tokenize(text: str) -> list[Token]:

@@ -169,9 +169,9 @@ class VerbatimParser(DuckDBParser):
         call.replace(exp.Dot(this=node, expression=call.copy()))
         return self._parse_bracket(whole.this.pop())
 
-    def _parse_function_args(self, alias: bool = False) -> Any:
+    def _parse_function_args(self, alias: bool = False, name: str = "") -> Any:  # noqa: ARG002
         self._match(TokenType.TABLE)  # skip the optional keyword in Flink's tumble(TABLE bids, ...)
-        return super()._parse_function_args(alias)
+        return super()._parse_function_args(alias)  # With the name of a list function, `->` would be a lambda.
 
 
 def dotted(parts: Sequence[exp.Expr]) -> exp.Expr:
@@ -192,7 +192,15 @@ class _VerbatimGenerator(DuckDBGenerator):
         return f"FLOAT{text.removeprefix('REAL')}" if text.startswith("REAL(") else text
 
 
+class _VerbatimTokenizer(DuckDB.Tokenizer):
+    # No step supports this clause. As a syntax error, it gets a message that names the alternatives.
+    KEYWORDS: ClassVar[Any] = {
+        word: token for word, token in DuckDB.Tokenizer.KEYWORDS.items() if token is not TokenType.MATCH_RECOGNIZE
+    }
+
+
 class VerbatimDuckDB(DuckDB):
+    Tokenizer = _VerbatimTokenizer
     Parser = VerbatimParser
     Generator = _VerbatimGenerator
 
