@@ -188,6 +188,9 @@ python_packages() {
         installed=.installed
         ;;
     esac
+    if [ "$what" != run ] && [ "$what" != docs ]; then
+        pip_install --upgrade --no-deps --target "$venv/released" -r requirements/released.txt
+    fi
     [ "$what" = docs ] || "$venv/bin/python" -m compileall -q -j 0 moldau # as for a package that is not editable
     stamp "$installed" "$key"
 }
