@@ -11,9 +11,11 @@ from __future__ import annotations
 import json
 import math
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
+import tomllib
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -24,6 +26,7 @@ from bench.applications import ROOT
 from bench.figures import Better, aligned, amount
 from bench.sides import ClientFailed
 from moldau.core.base import defaults
+from tests.support.brokers.earlier_releases import PINNED_LIBRARIES
 
 PRECISION = 0.1
 PAIRS_MIN = 4
@@ -113,6 +116,8 @@ def run_against(commit: str, rows: Sequence[str], flags: Sequence[str], pairs_ma
         if problem := _check_out(commit, checkout):
             print(f"bench: {commit} cannot be checked out: {problem}", file=sys.stderr)
             return 2
+        if _sqlglot_requirement(checkout) != _sqlglot_requirement(ROOT):
+            shutil.copytree(PINNED_LIBRARIES, checkout, dirs_exist_ok=True)
         output = Path(directory, "round.json")
         for row in rows:
             print(f"{row}: comparing with {commit}", file=sys.stderr, flush=True)
@@ -147,6 +152,12 @@ def _check_out(commit: str, checkout: Path) -> str:
     except subprocess.CalledProcessError as error:
         return str(error.stderr).strip()
     return ""
+
+
+def _sqlglot_requirement(tree: Path) -> list[str]:
+    """Return a source tree's pin of sqlglot. Its SQL parser may fail with another version."""
+    extras = tomllib.loads((tree / "pyproject.toml").read_text())["project"]["optional-dependencies"]
+    return [name for name in extras.get("sql", ()) if name.startswith("sqlglot")]
 
 
 def _round_in(tree: Path, row: str, flags: Sequence[str], output: Path) -> Callable[[], Values]:
