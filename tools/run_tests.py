@@ -32,33 +32,33 @@ from tools.affected_tests import affected_tests, changed_files
 # ones that only compute come last, so that no core idles at the end.
 FOLDERS = (
     "tests/soak",
-    "tests/manual",
     "tests/streams",  # it compiles the kernels, which later jobs load from the cache
-    "tests/interop/cluster",
-    "tests/connect/cdc/mysql",
     "tests/eventstore",
-    "tests/connect/cdc",
-    "tests/durability",
-    "tests/examples",
-    "tests/interop/protocol",
-    "tests/connect",
-    "tests/sql",
     "tests/connect/sql/sink",
-    "tests/durability/layers",
-    "tests/durability/tiered",
-    "tests/interop",
-    "tests/core",
     "tests",
+    "tests/connect/cdc",
+    "tests/sql",
+    "tests/connect",
+    "tests/connect/cdc/mysql",
     "tests/console",
-    "tests/interop/commands",
-    "tests/interop/layers",
+    "tests/core",
+    "tests/manual",
+    "tests/interop/cluster",
+    "tests/examples",
     "tests/cli",
-    "tests/connect/sql",
-    "tests/core/server",
+    "tests/interop/layers",
+    "tests/interop",
     "tests/streams/runtime",
+    "tests/interop/protocol",
+    "tests/durability",
+    "tests/durability/tiered",
+    "tests/core/server",
+    "tests/interop/commands",
+    "tests/durability/layers",
+    "tests/connect/sql",
     "tests/deploy",
-    "tests/registry",
     "tests/streams/sql",
+    "tests/registry",
     "tests/tenants",
     "tests/client",
     "tests/core/server/cluster",
@@ -81,6 +81,9 @@ QUICK_FOLDERS = (
     "tests/client",
     "tests/interop",
 )
+# Tests with processes wait much of their time, so a core needs several jobs. With more, slow cores lose time: the jobs
+# evict each other's memory from the processor's caches, and their idle servers and polling run for longer.
+JOBS_PER_CORE = 3
 ALONE_MARK = re.compile(r"\bmark\.alone\b|\balone_in_prove\(")
 COSTS = Path("build/test-costs")
 SHOWN_FILES = 15
@@ -140,9 +143,7 @@ def main() -> int:
         for name, shard in shards_of(folder, arguments.tiers):
             own_files = scratch / str(len(jobs))  # short, because the path of a Unix socket is limited
             jobs.append(pytest_job(name, [*options, "-m", "not alone", *shard, *paths], own_files))
-    # Tests with processes wait most of their time, so a core needs several jobs. The other tiers compute more.
-    jobs_per_core = 4 if "slow" in arguments.tiers and "prove" not in arguments.tiers else 3
-    concurrency = int(os.environ.get("JOBS") or min(jobs_per_core * (os.cpu_count() or 1), 12))
+    concurrency = int(os.environ.get("JOBS") or min(JOBS_PER_CORE * (os.cpu_count() or 1), 12))
     outcomes = run_jobs(jobs, concurrency, scratch)
     if "external" in arguments.tiers:
         alone = pytest_job("alone", [*options, "-m", "alone", *files_with_alone_tests()], scratch / str(len(jobs)))
