@@ -11,7 +11,7 @@ import pytest
 from tests.support import requirements
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.brokers.process import BrokerProcess
-from tests.support.peer import ApacheKafka
+from tests.support.peer import QUIET_WHEN_IDLE, ApacheKafka
 from tests.support.plugins.tiers import lacks_selected_tiers
 from tests.support.security.sasl_listener import add_sasl
 from tests.support.wire.topic_admin import make_topic
@@ -61,7 +61,7 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
 def apache_kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
     """One Apache Kafka for all tests that do not stop it, with the same listeners."""
     requirements.need_peer()
-    running = ApacheKafka(tmp_path_factory.mktemp("apache-kafka"), SETTINGS)
+    running = ApacheKafka(tmp_path_factory.mktemp("apache-kafka"), SETTINGS | QUIET_WHEN_IDLE)
     add_sasl(running)
     with running:
         yield running

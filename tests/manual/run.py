@@ -5,6 +5,7 @@ they stand, and cannot reach a broker or database on the developer's machine.
 """
 
 import argparse
+import gc
 import os
 import signal
 import subprocess
@@ -13,6 +14,7 @@ import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
+from moldau.core.base.memory import GC_THRESHOLDS
 from tools.manual.pages import DOCS, ROOT
 
 
@@ -51,12 +53,14 @@ def follow(page, *, verbose, pictures):
     from tests.manual.shell import Shell
 
     signal.signal(signal.SIGINT, signal.default_int_handler)  # children would inherit that it is ignored
+    gc.set_threshold(*GC_THRESHOLDS)  # most objects come from imports, which leave no garbage
     os.chdir(Path.home())
     sys.path.insert(0, "")
     with ExitStack() as resources:
         shell = Shell(Path.home().parent, verbose=verbose)
         resources.callback(shell.close)
         Reader(shell, resources, pictures=pictures).follow(page)
+    gc.freeze()  # saves the collections at exit
     times = os.times()
     print(f"{page.name} passed in {sum(times[:4]):.0f} CPU seconds")
 

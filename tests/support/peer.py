@@ -39,6 +39,13 @@ QUICK_JVM = (
 SAME_NAMES = "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL"
 # On a busy machine, creating and loading fifty partitions of each can take longer than a client waits.
 SMALL_INTERNAL_TOPICS = {"offsets.topic.num.partitions": "3", "transaction.state.log.num.partitions": "3"}
+# An idle node takes 5% of a core with Kafka's defaults, and half of that with these. They are for long-lived nodes.
+QUIET_WHEN_IDLE = {
+    "metadata.max.idle.interval.ms": "0",
+    "num.network.threads": "1",
+    "num.io.threads": "2",
+    "background.threads": "2",
+}
 TOOL_JVM = ("-Xmx256M", *QUICK_JVM)
 
 # The archives hold the classes that these commands load, in the tools and in the broker.

@@ -43,5 +43,6 @@ def full(around: Surroundings) -> Iterator[Full]:
 @pytest.fixture(scope="package")
 def apache_kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
     requirements.need_peer()
-    with peer.ApacheKafka(tmp_path_factory.mktemp("apache-kafka"), peer.SMALL_INTERNAL_TOPICS) as running:
+    settings = peer.SMALL_INTERNAL_TOPICS | peer.QUIET_WHEN_IDLE
+    with peer.ApacheKafka(tmp_path_factory.mktemp("apache-kafka"), settings) as running:
         yield running
