@@ -11,7 +11,7 @@ from bench.readers.row import PartitionedReaders
 from bench.rows import Scale
 from bench.sides import Side
 
-pytestmark = pytest.mark.external
+pytestmark = pytest.mark.prove  # test_views.py also runs a row
 
 
 def test_each_reader_delivers_all_payments_once(tmp_path: Path) -> None:

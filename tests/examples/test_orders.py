@@ -106,6 +106,7 @@ def test_orders_are_reserved_confirmed_forgotten_and_expired(tmp_path: Path) -> 
         assert ask("POST", "/orders/2/payment", {"reference": "p2"})[0] == 409
 
 
+@pytest.mark.prove  # tests/eventstore/live resumes subscribers after broken connections
 @pytest.mark.timeout(300)
 def test_an_open_page_follows_its_order_across_a_restart(tmp_path: Path) -> None:
     project = shutil.copytree(EXAMPLE, tmp_path / "project", ignore=shutil.ignore_patterns("data"))

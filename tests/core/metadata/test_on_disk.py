@@ -167,7 +167,7 @@ def described(kafka: peer.ApacheKafka) -> str:
     return peer.run_tool("org.apache.kafka.tools.TopicCommand", "--bootstrap-server", kafka.bootstrap, "--describe")
 
 
-@pytest.mark.external
+@pytest.mark.prove  # test_kafka_directory.py moves the metadata with its directory
 def test_apache_kafka_carries_on_our_metadata_and_we_its(tmp_path: Path) -> None:
     need_peer()
     (tmp_path / "data").mkdir()

@@ -19,8 +19,8 @@ from tests.support.brokers.cluster import Nodes
 from tests.support.brokers.process import BrokerProcess
 from tests.support.peer import ApacheKafka, run_source
 
-# Later sets differ from Kafka's defaults on purpose.
-pytestmark = [pytest.mark.external, pytest.mark.timeout(600), pytest.mark.old_defaults]
+# Later sets differ from Kafka's defaults on purpose. tests/conformance compares the responses behind this output.
+pytestmark = [pytest.mark.prove, pytest.mark.timeout(600), pytest.mark.old_defaults]
 
 TOOLS = {
     "topics": "org.apache.kafka.tools.TopicCommand",

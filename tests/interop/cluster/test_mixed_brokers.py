@@ -239,9 +239,10 @@ class Traffic:
         self._consumer.close()
 
 
+@pytest.mark.prove  # leadership also changes sides in test_live_migration.py and test_cluster_faults.py
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("version", [VERSION, *only_in_prove(NEWEST)])
-@pytest.mark.parametrize("controlled_by_moldau", [True, *only_in_prove(False)], ids=["one-of-kafka", "two-of-kafka"])
+@pytest.mark.parametrize("version", [VERSION, NEWEST])
+@pytest.mark.parametrize("controlled_by_moldau", [True, False], ids=["one-of-kafka", "two-of-kafka"])
 def test_partition_leadership_moves_between_kafka_and_moldau_brokers(
     tmp_path: Path, controlled_by_moldau: bool, version: str
 ) -> None:

@@ -211,7 +211,7 @@ def test_a_secured_platform_requires_logins_everywhere_and_shows_no_secret(tmp_p
     assert [path for path in written if b"top-s3cret" in path.read_bytes()] == []
 
 
-@pytest.mark.external
+@pytest.mark.prove  # test_layers.py runs the parts on Apache Kafka
 def test_the_same_file_runs_on_apache_kafka(tmp_path, apache_kafka):
     def own(text):
         return text.replace('"logs"', '"up-logs"').replace("topics.logs", "topics.up-logs").replace('"errors"', '"up"')

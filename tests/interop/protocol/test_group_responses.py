@@ -19,7 +19,7 @@ from tests.support.wire.connection import Wire
 from tests.support.wire.group_transcript import RANGE, STICKY, TranscriptRecorder
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = pytest.mark.external
+pytestmark = pytest.mark.prove  # tests/conformance has recorded responses, and test_kafka_directory.py moves groups
 
 TOPIC = "t"
 CHANGED = (("range", b"\0\0\0\0\0\0\xff\xff\xff\xff"),)

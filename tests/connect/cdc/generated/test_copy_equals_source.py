@@ -24,10 +24,10 @@ from tests.support.apps.mysql import MySQL
 from tests.support.apps.postgres_capture import SERVER_SETTINGS
 from tests.support.apps.postgresql import PostgreSQL
 from tests.support.brokers.in_process import InProcessBroker
-from tests.support.scale import amount, only_in_prove, seed_range
+from tests.support.scale import amount, seed_range
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.external
+pytestmark = pytest.mark.prove  # test_readers_equal_source.py is shorter, and each kind of episode has its own tests
 
 PATIENCE_S = amount("copy_patience_s", test=120, prove=120)
 SEEDS = seed_range("copy_seeds", test=1, prove=100)
@@ -199,7 +199,7 @@ def target_servers() -> Iterator[list[PostgreSQL | MariaDB]]:
 
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("kind", ["postgresql", *only_in_prove("mariadb", "postgresql-18", "mysql-8.4")])
+@pytest.mark.parametrize("kind", ["postgresql", "mariadb", "postgresql-18", "mysql-8.4"])
 def test_the_copy_equals_the_source(kind, seed, registry, target_servers, tmp_path, result):
     chance = Random(f"{kind} {seed}")
     with ExitStack() as stack:

@@ -17,7 +17,7 @@ ACLS = "org.apache.kafka.tools.AclCommand"
 CONFIGS = "kafka.admin.ConfigCommand"
 
 
-@pytest.mark.external
+@pytest.mark.prove  # test_saved_login.py runs tools in a tenant, and tests/interop runs these tools
 def test_the_kafka_tools_manage_groups_acls_and_configs_inside_a_tenant(tmp_path: Path) -> None:
     need_peer()
     with tenant_broker(tmp_path / "data") as site:
