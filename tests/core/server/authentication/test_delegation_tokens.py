@@ -46,15 +46,20 @@ def test_a_token_logs_in_as_its_owner_until_it_is_expired(tmp_path: Path, mechan
 
 def test_an_expired_token_is_rejected_and_removed(tmp_path: Path) -> None:
     clock = ManualClock()
-    with InProcessBroker(tmp_path, SETTINGS, clock=clock) as broker:
+    # The token outlives the login below. Its removal during the exchange would close the connection without a response.
+    settings = SETTINGS | {"delegation.token.expiry.check.interval.ms": str(2 * MS_PER_DAY)}
+    with InProcessBroker(tmp_path, settings, clock=clock) as broker:
+        broker.on_loop(broker.broker.time_moved)  # the first check
         with broker.connect() as wire:
             by_password(wire, "alice", "secret")
             made = new_token(wire)
         clock.advance(MS_PER_DAY + 1)
         # Otherwise the next tick takes a new connection for one that has been idle for a day.
-        broker.on_loop(lambda: [listener.tick(clock.monotonic_ms()) for listener in broker.broker.listeners.all])
+        broker.on_loop(broker.broker.time_moved)
         with broker.connect() as wire:
             assert by_token(wire, made.token_id, bytes(made.hmac)).error_code == 58
+        assert list(delegation_tokens.tokens(broker.broker.controller.image))
+        clock.advance(MS_PER_DAY)
         broker.on_loop(broker.broker.time_moved)
         wait_until(lambda: not list(delegation_tokens.tokens(broker.broker.controller.image)), "it is removed")
 
