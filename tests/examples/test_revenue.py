@@ -25,7 +25,7 @@ CHANGES = (
     ["TRUNCATE orders", "INSERT INTO orders VALUES (6, 2, 7.77)"],
 )
 
-pytestmark = pytest.mark.prove  # test_upgrades.py runs the last release's example, and the manual has views of captures
+pytestmark = pytest.mark.external
 
 
 def run(folder: Path, server: PostgreSQL) -> None:

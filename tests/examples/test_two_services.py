@@ -181,7 +181,6 @@ def check_order(history: list[Recorded], bill: list[Recorded], cents: int, paid_
         assert history[-1].time >= deadline
 
 
-@pytest.mark.prove  # tests/eventstore/generated also compares with a fold through kills
 @pytest.mark.timeout(600)
 def test_orders_equal_a_fold_after_kills_and_a_new_view(tmp_path: Path, result) -> None:
     customers = Customers()
