@@ -177,7 +177,7 @@ def start_unit(network: Network, unit: Path, host: str, files: dict[str, str]) -
     return container
 
 
-@pytest.mark.external
+@pytest.mark.prove  # test_compose.py also forms a cluster of three
 def test_three_nodes_form_a_cluster(network: Network) -> None:
     login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=node\nsasl.password=a secret\n"
     hosts = []

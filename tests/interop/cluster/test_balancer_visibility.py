@@ -21,7 +21,7 @@ from tests.support.console.console_process import Console
 from tests.support.deploy.metrics_scrape import Samples, ask
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.external
+pytestmark = pytest.mark.prove  # the commands and the console have their own tests, and test_balancer.py has real moves
 
 SETTINGS = {"broker.heartbeat.interval.ms": "200", "moldau.balancer.interval.ms": "300", THROTTLE: "1000"}
 SETTINGS |= {"moldau.balancer.traffic.window.ms": "1000", "moldau.health.require.spare.replicas": "false"}

@@ -135,6 +135,7 @@ class Quorum:
             node.kill()
 
 
+@pytest.mark.prove  # test_live_migration.py and test_cluster_faults.py also have mixed quorums
 def test_quorum_leadership_moves_between_kafka_and_moldau_without_loss(tmp_path: Path) -> None:
     """Whoever leads, the others copy its log and nothing that was committed is lost. Static voters become logged."""
     with Quorum(tmp_path, static=True) as quorum:

@@ -116,7 +116,7 @@ def test_kafka_configs_alters_a_topic(broker: BrokerProcess, new_topic: NewTopic
     wait_for_setting(broker, topic, "retention.ms", "604800000")
 
 
-@pytest.mark.external
+@pytest.mark.prove  # the tool also alters a topic, and tests/conformance has these settings
 @pytest.mark.usefixtures("configs_tool")
 def test_kafka_configs_alters_brokers_and_groups(broker: BrokerProcess) -> None:
     everything = settings(tool(broker, "--entity-type", "brokers", "--entity-name", "1", "--describe", "--all"))

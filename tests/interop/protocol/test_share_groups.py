@@ -94,7 +94,7 @@ def test_only_released_records_come_again(client: str, broker: BrokerProcess, wi
     assert progress(wire, queue)[queue, 0][1] == 0
 
 
-@pytest.mark.external
+@pytest.mark.prove  # tests/conformance compares the responses to these requests
 @pytest.mark.timeout(300)
 def test_kafkas_tools_consume_describe_reset_and_delete(broker: BrokerProcess, queue: str) -> None:
     requirements.need_peer()

@@ -19,7 +19,7 @@ TOOL = "kafka.admin.ConfigCommand"
 PATIENCE_S = 60
 
 
-@pytest.mark.external
+@pytest.mark.prove  # tests/conformance compares the responses to these requests
 def test_kafkas_tool_sets_and_shows_quotas(broker: BrokerProcess) -> None:
     requirements.need_peer()
     bob = ("--entity-type", "users", "--entity-name", "bob")

@@ -78,7 +78,7 @@ def test_a_token_is_created_used_and_expired(place: Place) -> None:
     )
 
 
-@pytest.mark.external
+@pytest.mark.prove  # the other tests use Moldau's commands on both brokers
 @pytest.mark.parametrize("cluster", ["broker"], indirect=True)
 def test_the_java_tools_manage_users_and_delegation_tokens(place: Place) -> None:
     """ConfigCommand makes a user, who makes a token with DelegationTokenCommand."""

@@ -31,7 +31,8 @@ from tests.support.scale import amount
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import admin_client, end_offsets, make_topic
 
-pytestmark = pytest.mark.external
+# tests/core/log/cleaner has the rules, and Kafka opens a cleaned log in test_stream_removal.py.
+pytestmark = pytest.mark.prove
 
 SEGMENT_BYTES = 1 << 20
 TOPICS = {
