@@ -70,7 +70,6 @@ def test_the_java_tools_delete_records_and_show_log_sizes(
     assert sizes[f"{topic}-1"] == 0
 
 
-@pytest.mark.prove  # tests/conformance compares the responses to these requests
 def test_the_java_group_command_administers_a_group_until_its_deletion(
     broker: BrokerProcess, run: Tools, new_topic
 ) -> None:
