@@ -82,8 +82,8 @@ def examples_of(release: str) -> list[str]:
 
 def versions_of(release: str, example: str, directory: Path) -> tuple[Version, Version]:
     """The release's package and today's, both for the release's files of the example."""
-    source = source_of(release, directory)  # the cached package, whose modules and kernels are already compiled
-    folder = source_of(release, directory, "examples") / "examples" / example
+    source = source_of(release, directory, "examples")
+    folder = source / "examples" / example
     versions = Version(source, folder, directory), Version(REPOSITORY, folder, directory)
     for version in versions:
         assert version.python("-c", "import moldau; print(moldau.__file__)").startswith(str(version.source))
