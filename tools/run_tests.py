@@ -81,8 +81,8 @@ QUICK_FOLDERS = (
     "tests/client",
     "tests/interop",
 )
-# Tests with processes wait much of their time, so a core needs several jobs. With more, slow cores lose time: the jobs
-# evict each other's memory from the processor's caches, and their idle servers and polling run for longer.
+# Tests with processes wait much of their time, so a core needs several jobs. With more, the same work takes more CPU
+# time, and idle servers and polling run for longer.
 JOBS_PER_CORE = 3
 ALONE_MARK = re.compile(r"\bmark\.alone\b|\balone_in_prove\(")
 COSTS = Path("build/test-costs")

@@ -46,7 +46,7 @@ def test_a_token_logs_in_as_its_owner_until_it_is_expired(tmp_path: Path, mechan
 
 def test_an_expired_token_is_rejected_and_removed(tmp_path: Path) -> None:
     clock = ManualClock()
-    # The token outlives the login below. Its removal during the exchange would close the connection without a response.
+    # The expired token stays stored during the login. Its removal would close the connection without a response.
     settings = SETTINGS | {"delegation.token.expiry.check.interval.ms": str(2 * MS_PER_DAY)}
     with InProcessBroker(tmp_path, settings, clock=clock) as broker:
         broker.on_loop(broker.broker.time_moved)  # the first check
