@@ -8,6 +8,7 @@ import pytest
 
 from bench.stream_index import append, fill
 from moldau.cli.main import run
+from moldau.core.log.file_names import parse_stream_run_file
 from moldau.core.protocol.messages.alter_replica_log_dirs import (
     AlterReplicaLogDir,
     AlterReplicaLogDirsRequest,
@@ -37,6 +38,13 @@ def filled(broker: BrokerProcess) -> Topic:
 
 def runs(root: Path, topic: Topic) -> list[Path]:
     return list(root.glob(f"{topic.name}-0/moldau-streams-*[0-9]"))
+
+
+def indexed_end(root: Path, topic: Topic) -> int:
+    """Return the offset at which the only run ends. A slow sync can delay the flush by one batch."""
+    (path,) = runs(root, topic)
+    _, end = parse_stream_run_file(path.name)
+    return end
 
 
 def continue_streams(broker: BrokerProcess, topic: Topic, version: int) -> None:
@@ -69,7 +77,7 @@ def test_the_index_follows_a_move_and_is_part_of_a_backup(tmp_path: Path) -> Non
     )
     with ThreadedBroker(tmp_path / "restored", {"log.dirs": ",".join(map(str, again))}) as restored:
         continue_streams(restored, topic, 3)
-    assert " 1002 records replayed" in restored.log_path.read_text()
+    assert f" {STREAMS + 2 - indexed_end(target, topic)} records replayed" in restored.log_path.read_text()
 
 
 @pytest.mark.external
@@ -94,8 +102,9 @@ def test_apache_kafka_takes_a_turn_on_a_directory(tmp_path: Path) -> None:
     with broker:
         topic = filled(broker)
         wait_until(lambda: bool(runs(broker.data_dir, topic)), "a run is written")
+    indexed = indexed_end(broker.data_dir, topic)
     with kafka, Wire(kafka.host, kafka.port) as wire:
         append(wire, topic, [0, STREAMS - 1], 2)
     with broker:
         continue_streams(broker, topic, 3)
-    assert " 1002 records replayed" in broker.log_path.read_text()
+    assert f" {STREAMS + 2 - indexed} records replayed" in broker.log_path.read_text()
