@@ -41,9 +41,10 @@ def runs(root: Path, topic: Topic) -> list[Path]:
 
 
 def indexed_end(root: Path, topic: Topic) -> int:
-    """Return the offset at which the only run ends. A slow sync can delay the flush by one batch."""
+    """Return the offset at which the only run ends."""
     (path,) = runs(root, topic)
     _, end = parse_stream_run_file(path.name)
+    assert end in (17_000, 18_000)  # the 17th batch fills the memtable; a slow sync can delay the flush by one batch
     return end
 
 
