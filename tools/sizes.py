@@ -26,8 +26,13 @@ def main() -> None:
         print(f"largest by {title}: " + "; ".join(f"{size} {place}" for size, place in largest(rows)))
 
 
-def functions_of(module: ast.Module) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef]:
-    return (node for node in ast.walk(module) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef))
+def functions_of(parent: ast.AST) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef]:
+    """Yield the functions below a node. Expressions are most of a tree and define none, so they are skipped."""
+    for node in ast.iter_child_nodes(parent):
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+            yield node
+        if not isinstance(node, ast.expr):
+            yield from functions_of(node)
 
 
 def parameter_count(node: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
