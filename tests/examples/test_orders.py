@@ -9,6 +9,7 @@ import sys
 import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from http.client import HTTPResponse
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
@@ -44,6 +45,9 @@ class Service:
             response = error
         with response:
             return response.status, json.load(response)
+
+    def open(self, path: str) -> HTTPResponse:
+        return urlopen(f"http://127.0.0.1:{self.port}{path}", timeout=60)
 
     def is_up(self) -> bool:
         with suppress(OSError):
@@ -85,7 +89,15 @@ def test_orders_are_reserved_confirmed_forgotten_and_expired(tmp_path: Path) -> 
         assert ask("POST", "/orders/2", {**BO, "quantity": -1})[0] == 422
         for position in ("nonsense", "1,2", f"1@{'f' * 32}"):
             assert ask("GET", f"/customers/c1/orders?after={position}")[0] == 422, position
-        assert ask("POST", "/orders/1/payment", {"reference": "p1"})[0] == 200
+        with ask.open("/orders/1/page") as page, ask.open("/orders/1") as order:
+            assert b"EventSource" in page.read()
+            etag = order.headers["ETag"]
+        with ask.open("/orders/1/changes") as changes:
+            messages = (json.loads(line[5:]) for line in changes if line.startswith(b"data:"))
+            assert next(messages) == {"status": "open", "version": int(etag.strip('"'))}
+            assert ask("POST", "/orders/1/payment", {"reference": "p1"}, etag=etag)[0] == 200
+            assert next(messages)["status"] == "paid"
+        assert ask("POST", "/orders/1/cancellation", etag=etag)[0] == 412
         assert ask("POST", "/orders/1/cancellation") == (409, {"detail": "the order is paid"})
         mail = data / "outbox" / "c1.order-1@1.txt"
         wait_until(lambda: mail.exists() and "To: ann@example.com" in mail.read_text(), "the mail", timeout_s=100)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import time
 from collections import Counter
@@ -173,6 +174,12 @@ def copy_rate(node: MoldauBroker) -> float:
     return (stored() - before) / (time.monotonic() - began)
 
 
+def audited_results(directory: Path) -> set[str]:
+    """Return the results of the moves in the audit logs of all nodes, because the active controller can change."""
+    lines = (line for path in directory.glob("audit-*/*.jsonl") for line in path.read_text().split("\n")[:-1])
+    return {event["data"]["result"] for event in map(json.loads, lines) if event["type"] == "moldau.audit.move"}
+
+
 def expected_numbers(sent: int) -> dict[int, list[int]]:
     return {index: list(range(index, sent, len(PARTITIONS))) for index in PARTITIONS}
 
@@ -181,12 +188,16 @@ def test_an_empty_node_is_filled_and_a_killed_one_is_replaced(tmp_path: Path) ->
     stop = Event()
     ahead = Event()
     configs = CONFIGS | {"broker.session.timeout.ms": "4000", "broker.heartbeat.interval.ms": "500"}
-    with Cluster(tmp_path, configs) as cluster, ThreadPoolExecutor(1) as pool:
+    cluster = Cluster(tmp_path, configs)
+    for id, node in cluster.nodes.items():
+        node.configs |= {"moldau.audit.dir": f"{tmp_path}/audit-{id}"}
+    with cluster, ThreadPoolExecutor(1) as pool:
         make_topic(cluster.bootstrap, PAIR, 4, replicas=[[1, 2], [2, 1]] * 2)
         loading = pool.submit(load, cluster.bootstrap, PAIR, ahead, stop, backlog=10)
         try:
             assert ahead.wait(60)
             wait_until(lambda: sorted(counts(cluster, PAIR).values()) == [2, 3, 3], "each node has its share")
+            wait_until(lambda: {"started", "done"} <= audited_results(tmp_path), "the moves are in the audit log")
             cluster.nodes[cluster.active_controller()].kill()
         finally:
             stop.set()

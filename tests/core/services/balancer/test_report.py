@@ -1,23 +1,10 @@
 """What the balancer's status says for given metadata and reports."""
 
-from types import SimpleNamespace
-
-from moldau.core.placement.config import BalancerConfig
-from moldau.core.protocol.messages.broker_heartbeat import BrokerLoadReport
 from moldau.core.protocol.stored.metadata import PartitionChangeRecord
-from moldau.core.services.balancer.balancer import REPORT_WAIT_MS, Balancer, Findings
+from moldau.core.services.balancer.balancer import REPORT_WAIT_MS, Findings
 from moldau.core.services.balancer.report import balancer_status
 from tests.support.metadata.images import replayed
-from tests.support.metadata.moves import cluster, moved
-
-
-def balancer_of(image, unreported=()):
-    loads = SimpleNamespace(of=lambda broker: None if broker.id in unreported else BrokerLoadReport())
-    controller = SimpleNamespace(
-        latest=image, writer=SimpleNamespace(active=True), membership=SimpleNamespace(loads=loads)
-    )
-    env = SimpleNamespace(clock=SimpleNamespace(monotonic_ms=lambda: 0))
-    return Balancer(env, controller, lambda: BalancerConfig(enabled=True))
+from tests.support.metadata.moves import balancer_of, cluster, moved
 
 
 def test_partitions_that_their_preferred_replica_could_lead_are_counted():
