@@ -31,6 +31,7 @@ NOW = 1_800_000_000_000
 MINUTE = timedelta(minutes=1)
 HOUR_MS = 3_600_000
 PARTITIONS = 4
+END = "window_end"  # It is not a field of the group, but no correction changes it.
 OLD_KEYS = {"moldau.window.keys": "false"}
 
 
@@ -164,14 +165,14 @@ STEPS = {
     "map": lambda _, results: results.filter(col("n") > 0).map(lambda row: {"twice": 2 * row.n}, value=dict),
     "async map": lambda _, results: results.map(doubled, name="double"),
     "lookup": lambda app, results: results.join(app.table("pages", value=Page), on="page", how="left"),
-    "lookup by another field": lambda app, results: looked_up(app, results, "n"),
+    "lookup by another field": lambda app, results: looked_up(app, results, END),
     "lookup and select": lambda app, results: looked_up(app, results, "page").select("title"),
     "lookup by key of a dict": lambda app, results: looked_up(app, as_dicts(results), None),
     "lookup of a renamed group": lambda app, results: looked_up(app, results.select(path="page"), "path").select(
         "title"
     ),
-    "lookup and rename": lambda app, results: looked_up(app, results, "n").select(path="page", page="title"),
-    "lookup in dicts": lambda app, results: results.join(app.table("pages"), on="n", how="left").with_columns(one=1),
+    "lookup and rename": lambda app, results: looked_up(app, results, END).select(path="page", page="title"),
+    "lookup in dicts": lambda app, results: results.join(app.table("pages"), on=END, how="left").with_columns(one=1),
     "lookup by key": lambda app, results: results.join(app.table("pages", value=Page), how="left"),
     "global lookup": lambda app, results: results.join(app.global_table("pages", value=Page), on="n", how="left"),
     "lookup in a computed table": joined_with_computed_table,
@@ -212,7 +213,7 @@ def test_a_lookup_by_a_part_of_the_group_keeps_the_whole_group_in_the_key():
 
 def without_group(settings, chooses_key=False):
     app = App("test", settings=settings)
-    joined = looked_up(app, counts(app), "n")
+    joined = looked_up(app, counts(app), END)
     (joined.with_key(["page", "window_start"]) if chooses_key else joined).select("title", "n").to("out")
     return app
 
@@ -229,21 +230,14 @@ async def retitled(row) -> dict:
     return {"page": row.title}
 
 
-def last_views(app):
-    others = app.stream("others", value=View, timestamp="at")
-    return others.group_by("page").window(tumbling(MINUTE)).reduce("last", lambda _, view: view)
-
-
 REPLACING_STEPS = {
-    "select": lambda app, results: looked_up(app, results, "n").select(page="title"),
-    "with_columns": lambda app, results: looked_up(app, results, "n").with_columns(page=col("title")),
-    "with_columns of dicts": lambda app, results: results.join(app.table("pages"), on="n").with_columns(page=col("x")),
-    "constant in dicts": lambda app, results: results.join(app.table("pages"), on="n").with_columns(page=0),
-    "reduce": lambda app, _: looked_up(app, last_views(app), "page"),
-    "map": lambda app, results: looked_up(app, results, "n").map(lambda row: View(row.title, 0), value=View),
-    "async map": lambda app, results: looked_up(app, results, "n").map(retitled),
+    "select": lambda app, results: looked_up(app, results, END).select(page="title"),
+    "with_columns": lambda app, results: looked_up(app, results, END).with_columns(page=col("title")),
+    "with_columns of dicts": lambda app, results: results.join(app.table("pages"), on=END).with_columns(page=col("x")),
+    "constant in dicts": lambda app, results: results.join(app.table("pages"), on=END).with_columns(page=0),
+    "map": lambda app, results: looked_up(app, results, END).map(lambda row: View(row.title, 0), value=View),
+    "async map": lambda app, results: looked_up(app, results, END).map(retitled),
     "select first": lambda app, results: looked_up(app, results.select(page=col("page") + "!"), "page"),
-    "map first": lambda app, results: looked_up(app, as_dicts(results), "page"),
 }
 
 
@@ -266,27 +260,6 @@ def test_a_list_of_key_fields_can_have_the_types_of_a_dicts_fields():
         joined.with_key(["page", col("n") + 1])
 
 
-@pytest.mark.parametrize("remedy", ["global table", "with_key"])
-def test_sessions_are_not_looked_up_by_a_field_that_a_late_record_can_change(remedy):
-    def sessions(app):
-        return views(app).group_by("page").window(session(MINUTE)).aggregate("visits", n=count())
-
-    app = App("test")
-    looked_up(app, sessions(app), "n").to("out")
-    with pytest.raises(ConfigError, match=r"reorder .* with_key\(\['page', 'window_start', 'window_end'\]\)"):
-        started(app)
-    app = App("test")
-    if remedy == "with_key":
-        looked_up(app, sessions(app), "n").with_key(["page", "window_start", "window_end"]).to("out")
-    else:
-        sessions(app).join(app.global_table("pages", value=Page), on="n", how="left").to("out")
-    driver = started(app)
-    send(driver, [50, 600, 40, 30, 20, 10], pages="abc")
-    newest = {record.key: record for record in driver.read("out")}
-    rows = [record.json() for record in newest.values() if not is_retraction(record.headers)]
-    assert sorted((row["page"], row["n"]) for row in rows) == [("a", 5), ("b", 5), ("c", 5)]
-
-
 def test_sessions_can_be_looked_up_by_their_group():
     app = App("test")
     looked_up(app, counts(app, session(MINUTE)), "page").to("out")
@@ -301,7 +274,7 @@ def test_a_lookup_that_loses_the_group_continues_if_its_output_was_written_witho
     send(driver, [0, 60], pages="a")
     driver.restart(without_group({}))
     send(driver, [600], pages="a")
-    assert keys_of(driver.read("out")) == [b"1", b"1"]
+    assert keys_of(driver.read("out")) == [b"%d" % (NOW + 60_000), b"%d" % (NOW + 120_000)]
 
 
 def test_a_reduced_value_has_its_window_in_the_key():

@@ -286,7 +286,8 @@ NEW_DEFAULTS = (
         key="moldau.window.keys",
         old="false",
         new="true",
-        why="Each window has its own key, so a table, `latest()` or a compacted topic keeps all windows of a group.",
+        why="Each window has its own key, so a table, `latest()` or a compacted topic keeps all windows of a group. "
+        "A lookup that could reorder the corrections of a key is rejected.",
         existing="An output that the program has written keeps its keys. Only a new output topic gets the new ones.",
         needs=(EVENT_TIME,),
     ),

@@ -36,7 +36,7 @@ from moldau.streams.dsl.topology import (
 from moldau.streams.dsl.values.rounding import DecimalRounding
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.dsl.view_outputs import declared_views
-from moldau.streams.dsl.window_keys import WindowKey, window_outputs
+from moldau.streams.dsl.window_keys import WindowKey, check_lookup_order, window_outputs
 from moldau.streams.dsl.windowing import check_early_results
 
 REORDER_ADVICE = (
@@ -215,6 +215,7 @@ class ExecutionPlan:
     @property
     def window_keys(self) -> dict[TopologyNode, WindowKey]:
         """The sinks and routes that add the window to each key. Raise ConfigError if one of them cannot."""
+        check_lookup_order(self.steps, self.has_window_keys, self.sql_stages)
         return {each.what: each.key() for each in window_outputs(self.steps) if self.has_window_keys(each.topic)}
 
     def stored_name(self, name: str) -> str:

@@ -89,6 +89,7 @@ class Step:
     # True if only stateless steps lie between a table and this step. Several records may then have the same key.
     follows_table: bool = False
     is_rekeyed: bool = False  # whether the keys may have changed since the last stateful step
+    drops_updates: bool = False  # whether a lookup may find a row for an update's old value, but none for the new one
     # The options that lookups in this table need. They are set only if the table is read from a topic.
     table_source: TableSource | None = None
     # This extra step can store a lookup's results, so that they can be retracted later. It is set only if the lookup's
@@ -240,6 +241,12 @@ class Grouping:
     def waits_for_event_time(self) -> bool:
         """Whether the grouping has windows that close by event time."""
         return self.window is not None and not self.window.by_clock
+
+    @property
+    def has_corrections(self) -> bool:
+        """Whether a window can have several results, because it emits early ones or can be revised."""
+        is_revised = self.waits_for_event_time and self.timing.revise_ms > 0
+        return is_revised or self.early_ms is not None or self.emits_each
 
     @property
     def needs_repartition(self) -> bool:
@@ -729,7 +736,7 @@ def _may_remove_row(step: Step) -> bool:
         return what.many or _skips_failures(step)
     if isinstance(what, StatelessNode):
         return what.is_filter or not what.keeps_key or _skips_failures(step)
-    return isinstance(what, FilterNode)
+    return isinstance(what, FilterNode) or step.drops_updates
 
 
 def _writes(step: Step) -> bool:

@@ -10,26 +10,23 @@ upserts by their start must get them in order.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from moldau.core.base.errors import ConfigError
-from moldau.streams.dsl.stateless import RouteNode, SelectNode
+from moldau.streams.dsl.stateless import RouteNode
 from moldau.streams.dsl.topology import (
     ANY_TOPIC,
     WINDOW_END,
     WINDOW_START,
     AggregationNode,
-    JoinNode,
-    MapNode,
     OperatorNode,
     SinkNode,
     Step,
-    async_kind,
-    lookup_of,
 )
-from moldau.streams.dsl.values.expressions import Expr, FieldExpr, fields_of
+from moldau.streams.dsl.values.expressions import FieldExpr
 from moldau.streams.dsl.values.field_types import FieldType
+from moldau.streams.dsl.window_lookups import copies_after, join_key, unordered_fields, window_path
 from moldau.streams.dsl.windowing import aggregation_of
 from moldau.streams.dsl.windows import Session, Window
 
@@ -56,7 +53,7 @@ class WindowOutput(NamedTuple):
 
     @property
     def topic(self) -> str:
-        return self.what.topic if isinstance(self.what, SinkNode) else ANY_TOPIC
+        return _topic_of(self.what)
 
     def key(self) -> WindowKey:
         """Describe the output's keys. Raise ConfigError if a lookup keeps them from identifying each result."""
@@ -67,39 +64,20 @@ class WindowOutput(NamedTuple):
         copies: Mapping[str, str] = {} if self.aggregation.reduces else {name: name for name in names}
         has_group_key = True
         for step in self.steps:
-            if parts := _join_key(step):
-                if isinstance(group.window, Session):
-                    self._check_order(parts, copies)
+            if parts := join_key(step):
                 joined = [copies.get(part.name) if isinstance(part, FieldExpr) else None for part in parts]
                 has_group_key = joined == names and not group.has_nulls  # A join key cannot stand for null.
-            copies = _copies_after(step, copies)
+            copies = copies_after(step, copies)
         if has_group_key:
             return WindowKey(group.window, kinds, group.has_nulls)
         fields = {original: copy for copy, original in copies.items()}
         if len(fields) < len(names):
-            raise self._refusal(
-                "have a lookup's join key, and a map, select or reduce has removed or replaced a field of their group, "
-                "so different results could share a key",
-                [*names, WINDOW_START],
+            raise ConfigError(
+                f"the results for {self.topic} have a lookup's join key, and a map, select or reduce has removed or "
+                "replaced a field of their group, so different results could share a key. "
+                + _remedy([*names, WINDOW_START])
             )
         return WindowKey(group.window, kinds, has_nulls=True, fields=[fields[name] for name in names])
-
-    def _check_order(self, join_key: Sequence[Expr], copies: Mapping[str, str]) -> None:
-        """Raise ConfigError if a retracted session and its successor can take different partitions of a lookup.
-
-        Both can have the same end, and so the same key. A retraction that came second would delete the successor.
-        """
-        if not all(name in copies for part in join_key for name in fields_of(part)):
-            raise self._refusal(
-                "are sessions whose join key is not part of their group, so a lookup could reorder their corrections",
-                [*self.aggregation.group.kinds, WINDOW_START, WINDOW_END],
-            )
-
-    def _refusal(self, problem: str, key: Sequence[str]) -> ConfigError:
-        return ConfigError(
-            f"the results for {self.topic} {problem}. Join a global table instead, or call with_key({key}) directly "
-            "after the last lookup, with the names that these fields have there. A sink must upsert by all of them"
-        )
 
 
 def window_outputs(steps: Iterable[Step]) -> Iterator[WindowOutput]:
@@ -116,6 +94,39 @@ def window_outputs(steps: Iterable[Step]) -> Iterator[WindowOutput]:
             yield WindowOutput(what, aggregation, passed)
 
 
+def check_lookup_order(
+    steps: Iterable[Step], has_window_keys: Callable[[str], bool], sql_stages: Container[str]
+) -> None:
+    """Raise ConfigError if the corrections of one key in an output can take different partitions of a lookup.
+
+    An older result that came last would stay in place of the newer one, and a retraction would delete it.
+    """
+    for step in steps:
+        what = step.what
+        if not isinstance(what, SinkNode | RouteNode) or step.next or (found := window_path(step)) is None:
+            continue
+        group = found[0].group
+        if has_window_keys(_topic_of(what)) and group.has_corrections and (fields := unordered_fields(*found)):
+            bounds = [WINDOW_START, WINDOW_END] if isinstance(group.window, Session) else [WINDOW_START]
+            key = list(dict.fromkeys([*group.kinds, *bounds, *fields]))
+            remedy = "Join before the GROUP BY, or use a plain JOIN" if step.label in sql_stages else _remedy(key)
+            raise ConfigError(
+                f"the results for {_topic_of(what)} are looked up by {', '.join(fields)}, which an aggregate or a "
+                f"function has computed, so the lookup could reorder the corrections of a window. {remedy}"
+            )
+
+
+def _remedy(key: Sequence[str]) -> str:
+    return (
+        f"Join a global table instead, or call with_key({key}) directly after the last lookup, with the names that "
+        "these fields have there. A sink must upsert by all of them"
+    )
+
+
+def _topic_of(output: SinkNode | RouteNode) -> str:
+    return output.topic if isinstance(output, SinkNode) else ANY_TOPIC
+
+
 def _path_to(output: Step) -> list[Step]:
     """Return the steps that lead to an output, from the last one that creates its records or chooses their keys."""
     path = [output]
@@ -124,22 +135,3 @@ def _path_to(output: Step) -> list[Step]:
             break
         path.insert(0, step.previous)
     return path
-
-
-def _copies_after(step: Step, copies: Mapping[str, str]) -> Mapping[str, str]:
-    """Return the fields of a step's results that are copies of the group's fields, given those of its input.
-
-    Each is mapped to the name that it has in the group. The results of a function have none, whatever their names are.
-    """
-    what = step.what
-    if isinstance(what, SelectNode):
-        passed = {**{name: name for name in copies if what.extends and name not in what.computed}, **what.passed}
-        return {name: copies[old] for name, old in passed.items() if old in copies}
-    return {} if isinstance(what, MapNode) or async_kind(step) not in ("", "filter") else copies
-
-
-def _join_key(step: Step) -> Sequence[Expr]:
-    """Return the parts of the key that a lookup gives its results. Return nothing if a step keeps the key."""
-    if isinstance(step.what, JoinNode):
-        return () if step.what.table.is_global else step.what.on
-    return step.inputs[0].by if lookup_of(step) else ()

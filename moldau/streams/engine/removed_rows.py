@@ -16,6 +16,7 @@ import polars as pl
 from moldau.streams.columnar.batch import (
     CHANGE,
     KEY,
+    ORIGIN,
     ROW_KEY,
     SAME_VALUE,
     TIME,
@@ -31,8 +32,10 @@ from moldau.streams.dsl.row_metadata import (
     metadata_read_after,
 )
 from moldau.streams.dsl.topology import InputNode, Step
+from moldau.streams.dsl.window_lookups import has_shared_keys
 
 TARGET = "\0target"  # the column with the output topic that a routing step has chosen
+_NEW_VALUE = "\0new_value"  # the column with the ORIGIN of an update's new value, for both of its records
 
 _INSERT, _UPDATE_BEFORE = int(ChangeKind.INSERT), int(ChangeKind.UPDATE_BEFORE)  # NumPy is slow with enums.
 _IS_INSERT = pl.col(CHANGE) == _INSERT
@@ -47,7 +50,10 @@ def with_removals(batch: ColumnBatch, step: Step) -> ColumnBatch:
     frame = batch.frame
     if CHANGE not in frame.columns or not np.count_nonzero(frame[CHANGE].to_numpy() == _UPDATE_BEFORE):
         return batch
-    identity = [name for name in (KEY, TIME, ROW_KEY, TARGET) if name in frame.columns]
+    if has_shared_keys(step):
+        # The key does not identify the row. But the lookup has emitted each new value directly after its old value.
+        frame = frame.with_columns((pl.col(ORIGIN) + _IS_OLD).alias(_NEW_VALUE))
+    identity = [name for name in (KEY, TIME, ROW_KEY, TARGET, _NEW_VALUE) if name in frame.columns]
     find = _unreplaced_singly if frame.height < QUERY_ROWS else _unreplaced
     if not len(unreplaced := find(frame, identity, is_table=step.is_table)):
         return batch

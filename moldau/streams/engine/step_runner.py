@@ -367,9 +367,9 @@ def _sinks_of(route: Step) -> list[SinkNode]:
 def _settled(batch: ColumnBatch, step: Step) -> ColumnBatch:
     """Mark the table rows removed by stateless steps, such as filters. `batch` is the output of `step`.
 
-    The output of a stateful step is returned unchanged, because it already has these marks.
+    The output of a stateful step already has these marks, unless it is a lookup that acts as a filter.
     """
-    return with_removals(batch, step) if _is_stateless(step) else batch
+    return with_removals(batch, step) if _is_stateless(step) or step.drops_updates else batch
 
 
 def _is_stateless(step: Step) -> bool:
