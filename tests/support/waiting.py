@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import multiprocessing.connection
 import reprlib
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from typing import Any
 
 # A passing test never waits this long, so the limit is chosen for a machine that is busy with other work.
 TIMEOUT_S = 90.0
@@ -116,3 +118,8 @@ def _describe(value: object) -> str:
     if type(value).__repr__ is object.__repr__ and hasattr(value, "__dict__"):
         return f"{type(value).__name__} {_short.repr(vars(value))}"
     return _short.repr(value)
+
+
+def readable(sockets: list[Any], timeout_s: float) -> list[Any]:
+    """Wait until some sockets can be read, and return them. Unlike `select`, this works with many open files."""
+    return multiprocessing.connection.wait(sockets, timeout_s)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import os
-import select
 import signal
 import socket
 import subprocess
@@ -20,6 +19,7 @@ from moldau.cli.common.errors import CliError
 from moldau.cli.platform.parts import part_process
 from moldau.cli.quickstart import broker_process
 from moldau.cli.quickstart.broker_process import LOG_NAME, QuickstartBroker
+from tests.support.waiting import readable
 
 Play = Callable[..., None]
 
@@ -167,4 +167,4 @@ def test_a_running_broker_is_named_to_a_second_run_and_ends_with_its_killed_quic
             QuickstartBroker(data_dir)
         with socket.create_connection(("127.0.0.1", port)) as client:
             owner.kill()
-            assert select.select([client], [], [], 30)[0]  # the broker has closed it
+            assert readable([client], 30)  # the broker has closed it

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import select
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,7 +16,7 @@ from moldau.client.consumer.fetch_session import ConsumerFetchSession
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.core.protocol.messages.fetch import FetchRequest, FetchResponse
 from tests.support.brokers.in_process import InProcessBroker
-from tests.support.waiting import wait_until
+from tests.support.waiting import readable, wait_until
 from tests.support.wire.topic_admin import make_topic
 
 BUSY = ("orders", 0)
@@ -92,7 +91,7 @@ def test_a_backlog_is_prefetched_and_its_end_is_joined_with_newer_records(observ
     observed.write(b"a")
     observed.write(b"b")
     assert observed.read() == [[b"a"]]
-    assert select.select(list(observed.links), [], [], 10)[0]
+    assert readable(list(observed.links), 10)
     observed.write(b"c")
     assert observed.read() == [[b"b", b"c"]]
     assert len(observed.fetches) == 3

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import select
 import socket
 from contextlib import closing
 from types import SimpleNamespace
@@ -14,6 +13,7 @@ from moldau.client.net import broker_connection
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.idle_links import IdleLinks
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest
+from tests.support.waiting import readable
 
 
 @pytest.mark.parametrize("event", ["none", "request in flight", "closed", "old", "session ends", "other user"])
@@ -32,7 +32,7 @@ def test_a_connection_is_reused_unless_something_has_happened(event: str, monkey
         connection.release_link(address, first)
         if event == "closed":
             server.accept()[0].close()
-            select.select([first], [], [], 30)
+            readable([first], 30)
         if event == "other user":
             connection = connection.with_settings({"sasl.username": "bob"})
         clock.monotonic = lambda: 60 if event == "old" else 9

@@ -5,7 +5,6 @@ from __future__ import annotations
 import gzip
 import hashlib
 import random
-import select
 import socket
 import ssl
 import struct
@@ -24,7 +23,7 @@ from tests.support.apps.listener_rig import Listening, listening, rest_of
 from tests.support.apps.log_transforms import chain_of, one_by_one
 from tests.support.scale import amount
 from tests.support.security.certificates import Site
-from tests.support.waiting import wait_until
+from tests.support.waiting import readable, wait_until
 
 TIME = Ext(0, struct.pack(">II", 1795531741, 123_456_789))
 ENTRY = [TIME, {"log": "ERROR no", "kubernetes": {"pod": "web"}}]
@@ -226,7 +225,7 @@ def has_response(listener: Listening, sender: socket.socket) -> bool:
     with listener.connect() as other:  # a round trip, after which an earlier ack would have arrived
         other.sendall(encode("no request"))
         rest_of(other)
-    return bool(select.select([sender], [], [], 0)[0])
+    return bool(readable([sender], 0))
 
 
 def joined(listener: Listening) -> list[dict[str, Any]]:

@@ -1,7 +1,6 @@
 """Checks logins, sessions and limits of the PostgreSQL port, with a backend that runs no SQL."""
 
 import os
-import select
 import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor
@@ -23,7 +22,7 @@ from moldau.sql.postgres.protocol.statements import split_statements
 from tests.support.postgres_messages import STARTUP, SYNC, bind, exchange, execute, parse, raw_client, responses, send
 from tests.support.postgres_port import serving
 from tests.support.security.certificates import Site
-from tests.support.waiting import wait_until
+from tests.support.waiting import readable, wait_until
 
 
 class FakeBackend:
@@ -432,6 +431,6 @@ def test_a_query_sees_and_ends_only_the_sessions_of_its_user(url, backend, clien
         assert [activity.usename for activity in backend.jobs[0].sessions.activities] == ["ada", "ada"]
         assert foreign.execute("query").fetchone() == (1,)
         # A further query could be answered by a TCP reset, which hides the message from psycopg.
-        assert select.select([own], [], [], 30)[0]
+        assert readable([own], 30)
         assert errors.AdminShutdown.sqlstate.encode() in os.read(own.fileno(), 4096)
         own.close()

@@ -1,7 +1,6 @@
 """Acquiring and acknowledging over the wire."""
 
 import random
-import select
 import shutil
 
 import pytest
@@ -22,7 +21,7 @@ from moldau.core.protocol.messages.share_fetch import ShareFetchResponse
 from moldau.core.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from tests.support.brokers.in_process import HeldFiles
 from tests.support.coordinators.share_queue import Queue, share_broker
-from tests.support.waiting import wait_until
+from tests.support.waiting import readable, wait_until
 from tests.support.wire import batches
 from tests.support.wire.share_member import call, progress, reset_offset
 from tests.support.wire.simple_requests import Place, new_topic, produce
@@ -319,7 +318,7 @@ def test_no_acknowledgement_is_confirmed_before_it_is_synced(tmp_path):
         for member in (one, late):  # the second finds the record already accepted, but only in memory
             sent[member] = member.wire.send(member.acknowledge_request(0, 0, ACCEPT), 2)
             broker.turns(10)
-        early = select.select([one.wire.socket, late.wire.socket], [], [], 0)[0]
+        early = readable([one.wire.socket, late.wire.socket], 0)
         files.release()
         assert early == []
         for member in (one, late):
