@@ -117,17 +117,44 @@ def test_the_items_of_a_revised_result_are_replaced_without_retractions():
     assert [is_retraction(record.headers) for record in records] == [False] * 4
 
 
-@pytest.mark.parametrize("later", [lambda results: results, also_counted], ids=["alone", "stored results"])
-def test_an_inner_global_lookup_retracts_a_result_whose_revision_finds_no_row(later):
+def as_dicts(results):
+    return results.map(msgspec.structs.asdict, value=dict)
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        lambda app, results: results.join(global_table(app), on="clerk"),
+        lambda app, results: also_counted(results.join(global_table(app), on="clerk")),
+        lambda app, results: as_dicts(results).join(global_table(app), on="clerk"),
+    ],
+    ids=["alone", "stored results", "after a map"],
+)
+def test_an_inner_global_lookup_retracts_a_result_whose_revision_finds_no_row(steps):
     app = App("test")
-    later(totals(app).join(global_table(app), on="clerk")).to("out")
+    steps(app, totals(app)).to("out")
     records = sold(app, [sale("tea", "ann")], [sale("tea", "bob", 1)], [sale("tea", "dan", 2)])
     written = [(record.json()["name"], is_retraction(record.headers)) for record in records]
     assert written == [("Ann", False), ("Bob", False), ("Bob", True)]
 
 
-def as_dicts(results):
-    return results.map(msgspec.structs.asdict, value=dict)
+def test_a_global_lookup_passes_old_values_to_functions_only_once_it_has_the_setting():
+    names = []
+
+    def program(settings):
+        app = App("test", settings=settings)
+        joined = as_dicts(totals(app)).join(global_table(app), on="clerk")
+        joined.map(lambda row: names.append(row["name"]) or row, value=dict).to("out")
+        return app
+
+    driver = started(program({"moldau.window.keys": "false"}))
+    for second, clerk in enumerate(["ann", "bob"]):
+        driver.send("sales", sale("tea", clerk, second), partition=0)
+        driver.advance(10 * MINUTE)
+    assert names == ["Ann", "Bob"]
+    driver.restart(program({}))
+    driver.send("sales", sale("tea", "dan", 2), partition=0)
+    assert [is_retraction(record.headers) for record in driver.read("out")] == [False, False, True]
 
 
 def by_clerk(app):
@@ -178,6 +205,13 @@ def test_a_lookup_that_keeps_the_order_of_each_key_is_accepted(steps):
     assert started(app).read("out") == []
 
 
+def test_a_lookup_after_a_function_is_not_told_to_choose_a_key():
+    app = App("test")
+    as_dicts(totals(app)).join(table(app), on="shop").to("out")
+    with pytest.raises(ConfigError, match=r"omit `on` .* look up before the function$"):
+        started(app)
+
+
 def test_an_output_without_window_keys_accepts_any_lookup():
     app = App("test", settings={"moldau.window.keys": "false"})
     by_clerk(app).to("out")
@@ -198,7 +232,7 @@ def test_a_query_is_rejected_with_a_remedy_in_sql():
         return app
 
     assert TestDriver(query("shop")).read("out") == []
-    with pytest.raises(ConfigError, match=r"looked up by clerk\w*, which .* Join before the GROUP BY"):
+    with pytest.raises(ConfigError, match=r"looked up by an aggregate, .* Join before the GROUP BY"):
         TestDriver(query("clerk"))
 
 

@@ -287,8 +287,10 @@ NEW_DEFAULTS = (
         old="false",
         new="true",
         why="Each window has its own key, so a table, `latest()` or a compacted topic keeps all windows of a group. "
-        "A lookup that could reorder the corrections of a key is rejected.",
-        existing="An output that the program has written keeps its keys. Only a new output topic gets the new ones.",
+        "A lookup that could reorder the corrections of a key is rejected. An inner lookup in a global table retracts "
+        "a result whose revision finds no row.",
+        existing="An output that the program has written keeps its keys. Only a new output topic gets the new ones. "
+        "A function after such a global lookup can also be called for old values.",
         needs=(EVENT_TIME,),
     ),
     NewDefault(

@@ -37,6 +37,7 @@ from moldau.streams.dsl.values.rounding import DecimalRounding
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.dsl.view_outputs import declared_views
 from moldau.streams.dsl.window_keys import WindowKey, check_lookup_order, window_outputs
+from moldau.streams.dsl.window_lookups import may_drop_updates
 from moldau.streams.dsl.windowing import check_early_results
 
 REORDER_ADVICE = (
@@ -207,6 +208,11 @@ class ExecutionPlan:
         self.time_rules = rules
         for revisions in filter(None, map(revisions_of, self.steps)):
             revisions.timing.rules = rules
+        # Such a lookup needs the old values of revisions. Functions then get them too, so older defaults do without.
+        for lookup in filter(may_drop_updates, self.steps):
+            for step in filter(None, [lookup, lookup.memory]):
+                step.drops_updates = rules.has_window_keys
+        self.sent = self._sent_plans()
 
     def has_window_keys(self, topic: str) -> bool:
         """Return whether the keys of windows in an output include the window. A written topic keeps its kind of key."""

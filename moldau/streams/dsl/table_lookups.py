@@ -45,7 +45,6 @@ from moldau.streams.dsl.values.expression_types import inferred
 from moldau.streams.dsl.values.expressions import Expr, as_expr
 from moldau.streams.dsl.values.schema import CombinedType, FieldType, ValueType, combined_type, type_of
 from moldau.streams.dsl.values.timestamps import TimestampSource, check_timestamp
-from moldau.streams.dsl.window_lookups import looks_up_aggregates
 from moldau.streams.dsl.windows import milliseconds
 
 logger = logging.getLogger("moldau.streams")
@@ -181,7 +180,6 @@ def join_table(stream: Step, table: TableSource, options: JoinOptions, register:
     name = registered_name(options.name, checked_name(f"{table.topic}-join", "a join"), register)
     step = stream.then(JoinNode(name, table, by, options.how == "left", combine, is_named=bool(options.name)), value)
     step.is_keyed = stream.is_keyed or not table.is_global
-    step.drops_updates = table.is_global and options.how == "inner" and looks_up_aggregates(step)
     return _with_memory(step, stream, table.history_ms, register)
 
 
@@ -276,7 +274,7 @@ def _with_memory(join: Step, stream: Step, history_ms: int, register: Callable[[
     if stream.is_updating:
         register(name := f"{join.label}-results")
         node = JoinedRowsNode(name, stream.value, stream.becomes_final, max(history_ms, milliseconds(HISTORY, "")))
-        join.memory = Step(node, join.value, is_updating=True, drops_updates=join.drops_updates)
+        join.memory = Step(node, join.value, is_updating=True)
     return join
 
 

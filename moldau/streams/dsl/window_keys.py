@@ -26,7 +26,13 @@ from moldau.streams.dsl.topology import (
 )
 from moldau.streams.dsl.values.expressions import FieldExpr
 from moldau.streams.dsl.values.field_types import FieldType
-from moldau.streams.dsl.window_lookups import copies_after, join_key, unordered_fields, window_path
+from moldau.streams.dsl.window_lookups import (
+    copies_after,
+    join_key,
+    looks_up_computed_values,
+    unordered_fields,
+    window_path,
+)
 from moldau.streams.dsl.windowing import aggregation_of
 from moldau.streams.dsl.windows import Session, Window
 
@@ -73,9 +79,9 @@ class WindowOutput(NamedTuple):
         fields = {original: copy for copy, original in copies.items()}
         if len(fields) < len(names):
             raise ConfigError(
-                f"the results for {self.topic} have a lookup's join key, and a map, select or reduce has removed or "
-                "replaced a field of their group, so different results could share a key. "
-                + _remedy([*names, WINDOW_START])
+                f"the results for {self.topic} have a lookup's join key, and a map, select or reduce may have removed "
+                "or replaced a field of their group, so different results could share a key. "
+                + _remedy(self.aggregation, self.steps)
             )
         return WindowKey(group.window, kinds, has_nulls=True, fields=[fields[name] for name in names])
 
@@ -105,21 +111,29 @@ def check_lookup_order(
         what = step.what
         if not isinstance(what, SinkNode | RouteNode) or step.next or (found := window_path(step)) is None:
             continue
-        group = found[0].group
-        if has_window_keys(_topic_of(what)) and group.has_corrections and (fields := unordered_fields(*found)):
-            bounds = [WINDOW_START, WINDOW_END] if isinstance(group.window, Session) else [WINDOW_START]
-            key = list(dict.fromkeys([*group.kinds, *bounds, *fields]))
-            remedy = "Join before the GROUP BY, or use a plain JOIN" if step.label in sql_stages else _remedy(key)
+        if has_window_keys(_topic_of(what)) and found[0].group.has_corrections and (fields := unordered_fields(*found)):
+            if step.label in sql_stages:
+                cause = "an aggregate"
+                remedy = "Join before the GROUP BY, or use a plain JOIN"
+            else:
+                cause = f"{', '.join(fields)}, which an aggregate or a function has computed"
+                remedy = _remedy(*found, fields)
             raise ConfigError(
-                f"the results for {_topic_of(what)} are looked up by {', '.join(fields)}, which an aggregate or a "
-                f"function has computed, so the lookup could reorder the corrections of a window. {remedy}"
+                f"the results for {_topic_of(what)} are looked up by {cause}, so the lookup could reorder the "
+                f"corrections of a window. {remedy}"
             )
 
 
-def _remedy(key: Sequence[str]) -> str:
+def _remedy(aggregation: AggregationNode, path: Sequence[Step], join_fields: Sequence[str] = ()) -> str:
+    """Return the advice for a rejected lookup. `join_fields` are the fields of its key that a correction may change."""
+    if looks_up_computed_values(aggregation, path):
+        return "Join a global table instead, omit `on` if the group is the join key, or look up before the function"
+    group = aggregation.group
+    bounds = [WINDOW_START, WINDOW_END] if isinstance(group.window, Session) else [WINDOW_START]
+    key = list(dict.fromkeys([*group.kinds, *bounds, *join_fields]))
     return (
-        f"Join a global table instead, or call with_key({key}) directly after the last lookup, with the names that "
-        "these fields have there. A sink must upsert by all of them"
+        f"Join a global table instead, or call with_key({key}) directly after the last lookup. Keep these fields until "
+        "then, and use the names that they have there. A sink must upsert by all of them"
     )
 
 

@@ -91,16 +91,24 @@ def unordered_fields(aggregation: AggregationNode, path: Sequence[Step]) -> list
     return [] if is_ordered else changing
 
 
-def looks_up_aggregates(lookup: Step) -> bool:
-    """Return whether a global lookup's join key reads a field that a correction of a window is known to change."""
-    assert isinstance(lookup.what, JoinNode)
-    if (found := window_path(lookup)) is None or any(map(_replaces_values, found[1])):
+def may_drop_updates(step: Step) -> bool:
+    """Return whether a step is an inner lookup in a global table whose join key a window's correction may change."""
+    what = step.what
+    if not isinstance(what, JoinNode) or not what.table.is_global or what.keeps_unmatched:
+        return False
+    if (found := window_path(step)) is None:
         return False
     aggregation, path = found
     fixed = _fixed_at_start(aggregation)
-    for step in path[:-1]:
-        fixed = _fixed_after(step, fixed)
-    return not fixed.issuperset(_names(lookup.what.on))
+    for earlier in path[:-1]:
+        fixed = _fixed_after(earlier, fixed)
+    return not fixed.issuperset(_names(what.on))
+
+
+def looks_up_computed_values(aggregation: AggregationNode, path: Sequence[Step]) -> bool:
+    """Return whether a function replaces the results' values before a lookup. Their fields are then unknown."""
+    last = max((at for at, step in enumerate(path) if join_key(step)), default=0)
+    return aggregation.reduces or any(map(_replaces_values, path[:last]))
 
 
 def has_shared_keys(step: Step) -> bool:
