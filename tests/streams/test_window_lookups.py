@@ -112,7 +112,7 @@ def test_the_items_of_a_revised_result_are_replaced_without_retractions():
     items = totals(app).flat_map(
         lambda row: [Sale("brno", row.product, name, 0) for name in ("ann", "bob")], value=Sale
     )
-    items.join(table(app), on="clerk").with_key(["product", "clerk"]).to("out")
+    items.join(table(app), on="shop").with_key(["shop", "clerk"]).to("out")
     records = sold(app, [sale("tea")], [sale("tea")])
     assert [is_retraction(record.headers) for record in records] == [False] * 4
 
@@ -138,23 +138,21 @@ def test_an_inner_global_lookup_retracts_a_result_whose_revision_finds_no_row(st
     assert written == [("Ann", False), ("Bob", False), ("Bob", True)]
 
 
-def test_a_global_lookup_passes_old_values_to_functions_only_once_it_has_the_setting():
-    names = []
-
+def test_a_function_before_a_global_lookup_gets_a_changelog_only_with_the_setting():
     def program(settings):
         app = App("test", settings=settings)
-        joined = as_dicts(totals(app)).join(global_table(app), on="clerk")
-        joined.map(lambda row: names.append(row["name"]) or row, value=dict).to("out")
+        as_dicts(totals(app)).join(global_table(app), on="clerk").to("out")
         return app
 
-    driver = started(program({"moldau.window.keys": "false"}))
-    for second, clerk in enumerate(["ann", "bob"]):
-        driver.send("sales", sale("tea", clerk, second), partition=0)
-        driver.advance(10 * MINUTE)
-    assert names == ["Ann", "Bob"]
+    old = {"moldau.window.keys": "false"}
+    assert [len(program(settings).plan().sent) for settings in (old, {})] == [0, 1]
+    driver = started(program(old))
+    driver.send("sales", sale("tea", "ann"), partition=0)
+    driver.advance(10 * MINUTE)
     driver.restart(program({}))
-    driver.send("sales", sale("tea", "dan", 2), partition=0)
-    assert [is_retraction(record.headers) for record in driver.read("out")] == [False, False, True]
+    driver.send("sales", sale("tea", "dan", 1), partition=0)
+    written = [(record.json()["name"], is_retraction(record.headers)) for record in driver.read("out")]
+    assert written == [("Ann", False), ("Ann", True)]
 
 
 def by_clerk(app):

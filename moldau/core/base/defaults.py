@@ -290,7 +290,7 @@ NEW_DEFAULTS = (
         "A lookup that could reorder the corrections of a key is rejected. An inner lookup in a global table retracts "
         "a result whose revision finds no row.",
         existing="An output that the program has written keeps its keys. Only a new output topic gets the new ones. "
-        "A function after such a global lookup can also be called for old values.",
+        "A function before such a global lookup gets a changelog of its results.",
         needs=(EVENT_TIME,),
     ),
     NewDefault(

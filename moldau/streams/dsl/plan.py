@@ -208,11 +208,11 @@ class ExecutionPlan:
         self.time_rules = rules
         for revisions in filter(None, map(revisions_of, self.steps)):
             revisions.timing.rules = rules
-        # Such a lookup needs the old values of revisions. Functions then get them too, so older defaults do without.
+        # A function before such a lookup needs a changelog of its results, which older defaults must not add.
         for lookup in filter(may_drop_updates, self.steps):
             for step in filter(None, [lookup, lookup.memory]):
                 step.drops_updates = rules.has_window_keys
-        self.sent = self._sent_plans()
+            self.sent = self._sent_plans()
 
     def has_window_keys(self, topic: str) -> bool:
         """Return whether the keys of windows in an output include the window. A written topic keeps its kind of key."""
