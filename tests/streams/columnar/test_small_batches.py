@@ -12,6 +12,7 @@ from moldau.streams import App
 from moldau.streams.columnar import batch, binary, frames, grouping, keys, records, serde
 from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, TIME, ChangeKind, ColumnBatch
 from moldau.streams.columnar.encoded_rows import EncodedRows
+from moldau.streams.dsl.topology import SourceNode, Step
 from moldau.streams.dsl.values.schema import value_type
 from moldau.streams.engine import removed_rows
 from moldau.streams.execution.changes import RowChanges, change_columns
@@ -74,7 +75,7 @@ def test_removed_rows(dice, is_table):
     kinds = dice.choices(list(map(int, ChangeKind)), [4, 4, 1, 1], k=20)
     frame = pl.DataFrame({KEY: dice.choices(VALUES[:3], k=20), TIME: dice.choices([1, 2], k=20), CHANGE: kinds})
     changes = ColumnBatch(frame, value_type(int), [])
-    step = SimpleNamespace(is_table=is_table, follows_table=False)
+    step = Step(SourceNode("rows", None, "stop"), value_type(int), is_table=is_table)
     assert_same_on_both_paths(lambda: removed_rows.with_removals(changes, step).frame.rows())
 
 
