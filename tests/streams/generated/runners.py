@@ -280,4 +280,7 @@ def decoded_result(key: bytes | None, timestamp: int, value: bytes | None, heade
     fields = None if value is None else json.loads(value)
     if fields is not None and "w" in fields:  # of a `RenamedRow`
         fields["v"] = fields["w"]
-    return Result(None if key is None else int(key), timestamp - START_MS, fields, dict(headers))
+    group = None if key is None else json.loads(key)
+    if isinstance(group, list):  # The key includes the window, which the timestamp also identifies.
+        group, _ = group
+    return Result(group, timestamp - START_MS, fields, dict(headers))
