@@ -100,7 +100,8 @@ class TimeRules:
     has_window_keys: bool = option(
         WINDOW_KEYS,
         False,
-        doc="Whether the keys of results include their windows, in the topics that the program has not yet written.",
+        doc="Whether the keys of results include their windows, in the topics that the program has not yet written. "
+        "If so, a lookup must keep the corrections of each key in order, and an inner global lookup can retract.",
     )
 
     @property
