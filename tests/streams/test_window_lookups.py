@@ -107,6 +107,14 @@ def test_another_result_with_the_same_join_key_does_not_stand_in_for_a_filtered_
     assert sorted(record.json()["product"] for record in records if is_retraction(record.headers)) == filtered
 
 
+@pytest.mark.parametrize(("setting", "retractions"), [("false", 0), ("true", 1)])
+def test_a_result_that_passes_a_filter_again_in_one_batch_is_retracted_only_with_the_setting(setting, retractions):
+    app = App("test", settings={"moldau.window.keys": setting})
+    totals(app, emit="record").join(table(app), on="shop").filter(col("n") % 2 == 1).to("out")
+    records = sold(app, [sale("tea")] * 3)
+    assert sum(is_retraction(record.headers) for record in records) == retractions
+
+
 def test_the_items_of_a_revised_result_are_replaced_without_retractions():
     app = App("test")
     items = totals(app).flat_map(

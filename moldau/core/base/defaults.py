@@ -288,7 +288,7 @@ NEW_DEFAULTS = (
         new="true",
         why="Each window has its own key, so a table, `latest()` or a compacted topic keeps all windows of a group. "
         "A lookup that could reorder the corrections of a key is rejected. An inner lookup in a global table retracts "
-        "a result whose revision finds no row.",
+        "a result whose revision finds no row. A filter after a lookup retracts each result whose revision it drops.",
         existing="An output that the program has written keeps its keys. Only a new output topic gets the new ones. "
         "A function before such a global lookup gets a changelog of its results.",
         needs=(EVENT_TIME,),

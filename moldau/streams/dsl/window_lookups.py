@@ -114,9 +114,12 @@ def looks_up_computed_values(aggregation: AggregationNode, path: Sequence[Step])
 def has_shared_keys(step: Step) -> bool:
     """Return whether a step's records are whole results of windows, to which a lookup has given its join key.
 
-    Several results of one window can then have the same key.
+    Several results of one window can then have the same key. This is false without the setting moldau.window.keys,
+    because telling such results apart can add retractions to an output.
     """
-    path = found[1] if (found := window_path(step)) else []
+    if (found := window_path(step)) is None or not found[0].group.timing.rules.has_window_keys:
+        return False
+    path = found[1]
     return any(map(join_key, path)) and not any(map(_is_flat_map, path))
 
 
