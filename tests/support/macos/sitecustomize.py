@@ -7,6 +7,7 @@ modules that exist only on a Mac.
 import errno
 import fcntl
 import os
+import random
 import resource
 import select
 import selectors
@@ -36,6 +37,7 @@ O_EXLOCK = 0x20
 SOCKET_PATH_MAX = 103
 OPEN_FILES_DEFAULT = 256
 OPEN_FILES_MAX = 10240
+EPHEMERAL_PORTS = range(61_000, 65_536)  # the part of macOS's ephemeral range that is above Linux's
 
 
 def check_path(path: object) -> None:
@@ -85,6 +87,28 @@ def require_full_syncs() -> None:
     os.fsync = fsync
 
 
+def keep_listeners_apart_from_connections() -> None:
+    """Make port 0 select a port that Linux does not give to outgoing connections.
+
+    On macOS, `moldau up` releases the port that it has chosen, and the server binds it later. macOS allows that even if
+    a connection of the same user has taken the port meanwhile. Linux does not.
+    """
+    real_bind = socket.socket.bind
+
+    def bind(self: socket.socket, address: Any) -> None:
+        if self.family == socket.AF_UNIX or address[1]:
+            return real_bind(self, address)
+        for port in random.SystemRandom().sample(EPHEMERAL_PORTS, 100):
+            try:
+                return real_bind(self, (address[0], port, *address[2:]))
+            except OSError as error:
+                if error.errno != errno.EADDRINUSE:
+                    raise
+        raise OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE))
+
+    socket.socket.bind = bind
+
+
 def imitate_macos() -> None:
     for module, prefixes in MISSING.items():
         for name in dir(module):
@@ -95,6 +119,7 @@ def imitate_macos() -> None:
     os.process_cpu_count = os.cpu_count  # it has chosen sched_getaffinity already
     os.stat, os.lstat, os.readlink = map(checking_path, (os.stat, os.lstat, os.readlink))
     require_full_syncs()
+    keep_listeners_apart_from_connections()
     resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES_DEFAULT, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
     sys.addaudithook(audit)
 
